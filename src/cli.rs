@@ -1,4 +1,4 @@
-//! The program: arguments -> configuration -> container -> exit code.
+//! Command-line entry point: parses the arguments, loads the configuration, runs the command and returns an exit code.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -18,31 +18,32 @@ use crate::protocol::ids::Millis;
 use crate::proxy;
 use crate::tools::{bench, import};
 
-/// Bad configuration, or folders that do not belong to it.
+/// The configuration is invalid, or its store directories do not match it.
 const EXIT_CONFIG: u8 = 1;
-/// The process, or every broker of it, could not start.
+/// The process could not start, or none of its brokers could.
 const EXIT_START: u8 = 2;
-/// Ended as it was asked to, but something could not be saved.
+/// The process shut down on request, but some data could not be saved.
 const EXIT_UNSAVED: u8 = 3;
-/// Ended by a second signal, as a shell reports SIGINT.
+/// A second signal forced the exit. Shells report the same code for SIGINT.
 const EXIT_FORCED: u8 = 130;
-/// The file used when none is named; the built-in one when that is not there either.
+/// Configuration file used without `-c`. If it does not exist, the built-in configuration is used.
 const DEFAULT_FILE: &str = "container.toml";
-const CONFIG_HELP: &str = "The configuration: container.toml, the properties file of a Java container, broker, NameServer \
-                           or Controller, or a Proxy's rmq-proxy.json";
-/// The id of `-c` after `bench`.
+const CONFIG_HELP: &str = "The configuration: container.toml, the properties file of a Java container, broker, NameServer or Controller, \
+     or a Proxy's rmq-proxy.json";
+/// The clap argument id of `-c` when it follows `bench`.
 const IGNORED_CONFIG: &str = "ignored_config";
 
-/// Many RocketMQ brokers in one process, with a NameServer inside.
+/// Many RocketMQ brokers in one process, with an embedded NameServer.
 ///
-/// Without arguments it reads ./container.toml; without such a file it runs a NameServer (9876), a Proxy (8081), a master (10911) with its
-/// slave and a DLedger group of three (20911, 20921, 20931) on loopback, with their data under ./data.
+/// Without arguments, mqcontainer reads ./container.toml. If that file does not exist, it runs a NameServer (9876), a
+/// Proxy (8081), a master (10911) with its slave and a DLedger group of three (20911, 20921, 20931) on loopback, with
+/// their data under ./data.
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
     #[arg(short, long, value_name = "FILE", help = CONFIG_HELP)]
     config: Option<PathBuf>,
-    /// What is logged: a level or target=level,... (default: RUST_LOG, else info, on a terminal warn)
+    /// Log filter: a level or target=level,... (default: RUST_LOG if set, otherwise info, or warn on a terminal)
     #[arg(long, global = true, value_name = "FILTER")]
     log: Option<String>,
     #[command(subcommand)]
@@ -57,16 +58,16 @@ enum Command {
     /// Validate the configuration and show what would run; exit code 0 or 1
     #[command(arg(config_option()))]
     Check {
-        /// Print every key with its default and meaning, as Markdown, instead
+        /// Instead of validating, print every key with its default and meaning as Markdown
         #[arg(long)]
         keys: bool,
-        /// Print the keys of Java that are accepted and do nothing, as Markdown, instead
+        /// Instead of validating, print the Java keys that are accepted but have no effect as Markdown
         #[arg(long, conflicts_with = "keys")]
         ignored_keys: bool,
-        /// Print every metric with its labels and meaning, as Markdown, instead
+        /// Instead of validating, print every metric with its labels and meaning as Markdown
         #[arg(long, conflicts_with_all = ["keys", "ignored_keys"])]
         metrics: bool,
-        /// Print the configuration that is used when there is no file, to begin one with, instead
+        /// Instead of validating, print the built-in configuration, as a starting point for your own file
         #[arg(long, conflicts_with_all = ["keys", "ignored_keys", "metrics"])]
         built_in: bool,
     },
@@ -76,7 +77,7 @@ enum Command {
     Import(import::Arguments),
 }
 
-/// What `mqcontainer` does with the arguments of this process.
+/// Runs `mqcontainer` with the arguments of this process and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
     let matches = Arguments::command().try_get_matches().unwrap_or_else(|error| add_config_hint(error).exit());
@@ -97,18 +98,18 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Who names a file where a command is expected is told how to name it.
+/// If an unknown subcommand is the path of an existing file, replaces the error with a hint to use `-c`.
 fn add_config_hint(error: clap::Error) -> clap::Error {
     match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(argument)) if Path::new(argument).exists() => {
-            let reason = format!("{argument} is a file and no command: mqcontainer -c {argument}");
+            let reason = format!("{argument} is a file, not a command; use: mqcontainer -c {argument}");
             Arguments::command().error(ErrorKind::InvalidSubcommand, reason)
         }
         _ => error,
     }
 }
 
-/// `-c` after a command. It is not a global option of the program, because `bench` gives it another meaning.
+/// Builds the `-c` option of a subcommand. It is not a program-wide option, because `bench` treats it differently.
 fn config_option() -> Arg {
     let option = Arg::new("config").short('c').long("config").value_name("FILE").value_parser(value_parser!(PathBuf));
     // Global, so that its value reaches `Arguments::config`.
@@ -120,7 +121,7 @@ fn ignored_config_option() -> Arg {
     config_option().id(IGNORED_CONFIG).hide(true)
 }
 
-/// Without `--namesrv` it asks the NameServer that `mqcontainer` has with the same configuration.
+/// Runs `bench`. Without `--namesrv`, it uses the NameServer that `mqcontainer` would use with the same configuration.
 fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log: Option<&str>) -> ExitCode {
     if !arguments.names_cluster() {
         match load(file, &container::outside()) {
@@ -141,7 +142,8 @@ fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log: Option<&
     code
 }
 
-/// Where clients of this machine reach the NameServer inside, or else those that the container registers at.
+/// Returns the address at which local clients reach the embedded NameServer or, without one, the addresses of the
+/// external NameServers.
 fn namesrv_address(config: &Config) -> Option<String> {
     let embedded = config.namesrv.as_ref().map(|namesrv| match namesrv.bind {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::from((Ipv4Addr::LOCALHOST, namesrv.port)),
@@ -218,7 +220,7 @@ fn check(file: Option<&Path>) -> ExitCode {
     }
 }
 
-/// A reader that stops early, such as `head`, is no error.
+/// Writes `text` to stdout. A broken pipe, as caused by `head`, is not an error.
 fn print(text: &str) -> ExitCode {
     match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => ExitCode::FAILURE,

@@ -1,26 +1,27 @@
 //! `mqcontainer`: many RocketMQ brokers in one process.
 //!
-//! The program is [`cli::main`]. A program of one's own starts the same with [`Container::launch`]:
+//! The binary's entry point is [`cli::main`]. To embed a container in your own program, use [`Container::launch`]:
 //!
 //! ```no_run
 #![doc = include_str!("../examples/embed.rs")]
 //! ```
 //!
-//! What stands at this page's root is promised: it changes only with a new major version. So are the paths of `config`, `container`, `protocol`,
-//! `namesrv`, `remoting` and `bench`. The other modules can be reached by tests and benches, are not in this documentation, and change when they have to.
+//! The items at the crate root are a stable API, and so are the paths in `config`, `container`, `protocol`, `namesrv`,
+//! `remoting` and `bench`: code that uses them keeps compiling with later releases. The other modules are public only
+//! for tests and benchmarks. They are hidden from this documentation and may change at any time.
 //!
-//! The way of one message, and the order of the modules in `lib.rs`:
+//! The path of one message, which is also the order of the modules in `lib.rs`:
 //!
 //! ```text
 //! socket -> remoting (bytes -> frames, many per read)
-//!        -> dispatch (local port -> broker; admission; answers exactly once)
-//!        -> broker (mailbox -> one owner task -> pure core)
-//!        -> store (one write for a whole batch) -> flush (who may be answered now)
-//!        -> remoting (one vectored write for all replies of a batch)
-//! behind it: store::follow (commit log -> consume queue, index; wakes long polls)
+//!        -> dispatch (local port -> broker; admission control; exactly one response)
+//!        -> broker (mailbox -> one actor task -> pure core)
+//!        -> store (one write for a whole batch) -> flush (releases the responses that waited for it)
+//!        -> remoting (one vectored write for all responses of a batch)
+//! afterwards: store::dispatch::reput (commit log -> consume queue, index; wakes long polls)
 //! ```
 //!
-//! ARCHITECTURE.md has the table of who may know whom.
+//! ARCHITECTURE.md lists the dependencies that are allowed between modules.
 
 pub mod cli;
 

@@ -1,4 +1,4 @@
-//! Everything a request can be refused for, with Java's code and a remark that tells an operator what to do.
+//! Errors that reject a request, each with the Java broker's response code and a remark for the operator.
 
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
@@ -17,67 +17,68 @@ pub enum Error {
     /// The body is not what the request needs.
     #[error("the body of request code {code} cannot be read: {reason}")]
     Body {
-        /// Request code.
+        /// The request code.
         code: i32,
         /// What is wrong with it.
         reason: String,
     },
-    /// Nobody here knows the code.
+    /// The request code is unknown.
     #[error(" request type {code} not supported")]
     CodeUnknown {
         /// Request code.
         code: i32,
     },
-    /// The code belongs to something that this program leaves out.
+    /// The request belongs to a feature that mqcontainer does not implement.
     #[error(" request type {code} not supported: {why}")]
     Unsupported {
         /// Request code.
         code: i32,
-        /// What that is, and what there is instead.
+        /// Names the feature and its alternative.
         why: &'static str,
     },
-    /// There is no room for another lite topic.
+    /// The limit on lite topics is reached.
     #[error("this broker has {limit} lite topics; set lite.topic.expiration, or raise maxLmqConsumeQueueNum")]
     LiteTopicsFull {
-        /// How many there may be.
+        /// The maximum number of lite topics.
         limit: usize,
     },
-    /// There is no room for another subscription to one.
+    /// The limit on lite topic subscriptions is reached.
     #[error("clients may subscribe to {limit} lite topics in all (maxLiteSubscriptionCount)")]
     LiteSubscriptionsFull {
-        /// How many there may be.
+        /// The maximum number of subscriptions.
         limit: usize,
     },
     /// A group does not allow such a subscription.
     #[error("the subscription is refused: {why}")]
     LiteSubscriptionIllegal {
-        /// Why not.
+        /// The reason for the rejection.
         why: &'static str,
     },
     /// A topic name that breaks the rules.
     #[error("{reason}")]
     TopicIllegal {
-        /// Which rule.
+        /// The rule that the name breaks.
         reason: String,
     },
     /// A group name that breaks the rules.
     #[error("the group name {group:?} is illegal: 1 to 120 characters of [%|a-zA-Z0-9_-]")]
     GroupIllegal {
-        /// The name.
+        /// The group name.
         group: String,
     },
     /// Clients may not send to this topic.
     #[error("Sending message to topic[{topic}] is forbidden.")]
     TopicReserved {
-        /// Its name.
+        /// The topic name.
         topic: String,
     },
-    /// The topic is not here.
+    /// The topic does not exist on this broker.
     #[error(
-        "topic[{topic}] not exist, apply first please! Create it with mqadmin updateTopic, or set autoCreateTopicEnable=true"
+        "topic[{topic}] not exist, apply first please! Create it with mqadmin updateTopic, or set \
+         autoCreateTopicEnable=true"
     )]
     TopicNotExist {
-        /// Its name.
+        /// The topic name.
         topic: String,
     },
     /// The table of topics or groups has reached its limit.
@@ -91,64 +92,67 @@ pub enum Error {
     /// A queue number outside the topic.
     #[error("request queueId[{queue}] is illegal, topic[{topic}] has {queues} queues. Producer or consumer: {client}")]
     QueueIllegal {
-        /// The number.
+        /// The requested queue id.
         queue: QueueId,
         /// The topic.
         topic: String,
         /// How many queues it has for this use.
         queues: i32,
-        /// Who asked.
+        /// The client that sent the request.
         client: String,
     },
     /// The broker does not take messages.
     #[error("the broker[{broker}] sending message is forbidden: its brokerPermission lacks the write bit")]
     BrokerNotWritable {
-        /// Its address.
+        /// The broker's address.
         broker: String,
     },
     /// The topic does not take messages.
     #[error("the topic[{topic}] sending message is forbidden: its perm lacks the write bit")]
     TopicNotWritable {
-        /// Its name.
+        /// The topic name.
         topic: String,
     },
-    /// Only the leader of a DLedger group takes messages and changes of tables; and one that does not know whether it leads does not either.
+    /// This DLedger member is not the leader, or is unsure whether it is. Only the leader accepts messages and metadata
+    /// changes.
     #[error(
-        "broker {broker} ({member}) does not lead its DLedger group in term {term}, {leader} does: ask the NameServer for the route again"
+        "broker {broker} ({member}) does not lead its DLedger group in term {term}, {leader} does: ask the \
+         NameServer for the route again"
     )]
     NotLeader {
-        /// Its name.
+        /// The broker name.
         broker: String,
         /// The member that was asked.
         member: String,
         /// The term it knows.
         term: i32,
-        /// Who leads.
+        /// The leader, as far as this member knows.
         leader: String,
     },
-    /// Under a Controller only a master takes messages that is sure to be the only one.
+    /// In Controller mode, a broker accepts messages only while it is certain to be the only master.
     #[error("this broker is not the master of {broker} now ({status}): ask the NameServer for the route again")]
     NotMaster {
-        /// Its name.
+        /// The broker name.
         broker: String,
-        /// What it is instead.
+        /// The broker's current status.
         status: String,
     },
-    /// A slave takes messages of its master only.
+    /// A slave does not accept sends.
     #[error(
-        "service not available now: this broker is a slave of {broker}, messages are put to the master; the client retries there"
+        "service not available now: this broker is a slave of {broker}, messages are put to the master; the client \
+         retries there"
     )]
     SlaveNotWritable {
-        /// Its name.
+        /// The broker name.
         broker: String,
     },
     /// A slave is asked to end a transaction or to recall a timer.
     #[error("this broker is a slave of {broker}: transactions are ended and timers recalled at the master")]
     MasterOnlyOperation {
-        /// Its name.
+        /// The broker name.
         broker: String,
     },
-    /// The broker does not take part in its group yet.
+    /// The broker is still in its pre-online phase.
     #[error(
         "service not available now: this broker joins its group and waits for {waits_for}; the client retries elsewhere"
     )]
@@ -159,54 +163,54 @@ pub enum Error {
     /// No other master took the message.
     #[error("no master available along with {broker}: {reason}")]
     NoMasterAvailable {
-        /// Its address.
+        /// This broker's address.
         broker: String,
-        /// Why.
+        /// The cause of the failure.
         reason: String,
     },
-    /// A slave that is only a copy.
+    /// This slave does not serve reads (`slaveReadEnable` is false).
     #[error("[REJECTREQUEST]this broker is a slave of {broker} and its slaveReadEnable is false: pull from the master")]
     SlaveNotReadable {
-        /// Its name.
+        /// The broker name.
         broker: String,
     },
-    /// Only one broker of a name keeps track of popped messages.
+    /// A slave cannot serve POP, because only the master tracks in-flight messages.
     #[error("service not available now: this broker is a slave of {broker}; pop and acknowledge at the master")]
     PopOnSlave {
-        /// Its name.
+        /// The broker name.
         broker: String,
     },
     /// An ack or a change of the invisible time names no message in flight.
     #[error("{reason}")]
     NoMessage {
-        /// Why not.
+        /// The remark for the client.
         reason: String,
     },
-    /// The broker does not give messages out.
+    /// The broker lacks read permission.
     #[error("the broker[{broker}] pulling message is forbidden: its brokerPermission lacks the read bit")]
     BrokerNotReadable {
-        /// Its address.
+        /// The broker's address.
         broker: String,
     },
-    /// The topic does not give messages out.
+    /// The topic lacks read permission.
     #[error("the topic[{topic}] pulling message is forbidden: its perm lacks the read bit")]
     TopicNotReadable {
-        /// Its name.
+        /// The topic name.
         topic: String,
     },
     /// The group was switched off.
     #[error("subscription group no permission, {group}: its consumeEnable is false")]
     GroupDisabled {
-        /// Its name.
+        /// The group name.
         group: String,
     },
     /// The group may not consume by broadcast.
     #[error("the consumer group[{group}] can not consume by broadcast way: its consumeBroadcastEnable is false")]
     BroadcastForbidden {
-        /// Its name.
+        /// The group name.
         group: String,
     },
-    /// An operator took the topic from the group.
+    /// An operator has forbidden the group to consume the topic.
     #[error("the consumer group[{group}] is forbidden for topic[{topic}]")]
     GroupForbidden {
         /// The group.
@@ -214,23 +218,25 @@ pub enum Error {
         /// The topic.
         topic: String,
     },
-    /// The group is not here.
+    /// The subscription group does not exist on this broker.
     #[error(
-        "subscription group [{group}] does not exist. Create it with mqadmin updateSubGroup, or set autoCreateSubscriptionGroup=true"
+        "subscription group [{group}] does not exist. Create it with mqadmin updateSubGroup, or set \
+         autoCreateSubscriptionGroup=true"
     )]
     GroupNotExist {
-        /// Its name.
+        /// The group name.
         group: String,
     },
-    /// The group has no member here, so nothing is known of what it wants.
+    /// No consumer of the group is registered, so its subscriptions are unknown.
     #[error("the consumer's group info not exist, group: {group}; its heartbeat comes first")]
     SubscriptionGroupUnknown {
-        /// Its name.
+        /// The group name.
         group: String,
     },
     /// The group does not subscribe to the topic.
     #[error(
-        "the consumer's subscription not exist, group: {group}, topic: {topic}; members of a group must subscribe to the same topics"
+        "the consumer's subscription not exist, group: {group}, topic: {topic}; members of a group must subscribe \
+         to the same topics"
     )]
     SubscriptionNotExist {
         /// The group.
@@ -238,7 +244,7 @@ pub enum Error {
         /// The topic.
         topic: String,
     },
-    /// The client has a newer subscription than its last heartbeat said.
+    /// The client's subscription is newer than the one in its last heartbeat.
     #[error("the consumer's subscription not latest, group: {group}, topic: {topic}")]
     SubscriptionNotLatest {
         /// The group.
@@ -252,12 +258,12 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// SQL92 where it is switched off, and expressions of other types.
+    /// The filter is SQL92 while that is disabled, or of an unknown type.
     #[error("The broker does not support consumer to filter message by {kind}: {reason}")]
     FilterUnsupported {
         /// The expression type.
         kind: String,
-        /// Why not.
+        /// The reason for the rejection.
         reason: &'static str,
     },
     /// The group's subscription has an expression that cannot be read.
@@ -269,19 +275,19 @@ pub enum Error {
     /// The message breaks a limit.
     #[error("the message is illegal: {reason}")]
     MessageIllegal {
-        /// Which limit.
+        /// The limit that was exceeded.
         reason: String,
     },
-    /// A producer's or operator's word on a transaction comes too late.
+    /// A producer or operator tried to change a transaction that is already closed.
     #[error("the transaction is not changed: {why}")]
     TransactionClosed {
-        /// What has become of it.
+        /// The transaction's outcome.
         why: &'static str,
     },
-    /// `rejectTransactionMessage`.
+    /// Transactional messages are disabled by `rejectTransactionMessage`.
     #[error("the broker[{broker}] sending transaction message is forbidden")]
     TransactionRejected {
-        /// Its address.
+        /// The broker's address.
         broker: String,
     },
     /// Messages with an exact delivery time are switched off.
@@ -296,15 +302,15 @@ pub enum Error {
     /// Recalls are switched off.
     #[error("recall failed, operation is forbidden: recallMessageEnable is false")]
     RecallDisabled,
-    /// They are while the broker takes no messages.
+    /// Recalls are disabled while the broker is read-only.
     #[error(
         "recall failed, broker service not available: it is read-only, and allowRecallWhenBrokerNotWriteable is false"
     )]
     RecallReadOnly,
-    /// The handle is none of a timer that waits here.
+    /// The recall handle does not identify a pending timer message on this broker.
     #[error("recall failed, {reason}")]
     RecallIllegal {
-        /// Why.
+        /// The reason for the rejection.
         reason: String,
     },
     /// A message was looked up and is not there.
@@ -328,48 +334,48 @@ pub enum Error {
         /// The error.
         reason: String,
     },
-    /// Nobody of this group is connected.
+    /// The consumer, or every consumer of the group, is offline.
     #[error("{reason}")]
     ConsumerNotOnline {
-        /// Which group or client.
+        /// The remark, which names the group or client.
         reason: String,
     },
-    /// A client did not answer what was forwarded to it.
-    #[error("consumer {client} did not answer within {millis} ms")]
+    /// A client did not respond to a forwarded request in time.
+    #[error("consumer {client} did not respond within {millis} ms")]
     ConsumerTimeout {
         /// The client.
         client: String,
         /// How long the broker waited.
         millis: u64,
     },
-    /// Too few followers keep up; nothing was stored.
+    /// Too few replicas are in sync. Nothing was stored.
     #[error(transparent)]
     NotEnoughReplicas(#[from] NotEnoughReplicas),
-    /// Too much is under way already.
+    /// The broker is overloaded or stopping.
     #[error("[OVERLOAD]{reason}")]
     Busy {
-        /// Which limit.
+        /// The limit or condition that caused the rejection.
         reason: String,
     },
-    /// It has waited too long behind the log, or would.
+    /// A send has waited, or would wait, too long for a stalled commit log write.
     #[error("{reason}")]
     FastFailure {
-        /// In Java's words.
+        /// The remark, in the Java broker's wording.
         reason: String,
     },
     /// A configuration key that may not be changed, or a value that is wrong.
     #[error("{reason}")]
     ConfigForbidden {
-        /// Why.
+        /// The reason for the rejection.
         reason: String,
     },
     /// A parameter is outside its range.
     #[error("{reason}")]
     InvalidParameter {
-        /// Which and why.
+        /// The parameter and its problem.
         reason: String,
     },
-    /// Anything else an operator should read.
+    /// Any other failure.
     #[error("{reason}")]
     Failed {
         /// What happened.
@@ -433,7 +439,7 @@ impl Error {
         }
     }
 
-    /// The answer to a refused request.
+    /// Builds the error response.
     #[must_use]
     pub fn to_response(&self) -> Command {
         let mut command = Command { code: self.code(), remark: Some(self.to_string()), ..Command::default() };
@@ -450,7 +456,7 @@ impl Error {
     }
 }
 
-/// `SendMessageProcessor.handlePutMessageResult`: which code a refused append has.
+/// Returns the response code of a failed append (Java: `SendMessageProcessor.handlePutMessageResult`).
 fn append_code(error: &AppendError) -> i32 {
     match error {
         AppendError::MessageTooLarge { .. } | AppendError::PropertiesTooLarge { .. } => response::MESSAGE_ILLEGAL,
@@ -460,7 +466,7 @@ fn append_code(error: &AppendError) -> i32 {
             response::SERVICE_NOT_AVAILABLE
         }
         AppendError::NotLeading | AppendError::Busy => response::SERVICE_NOT_AVAILABLE,
-        // No client sends these bytes.
+        // These errors arise only in replication, never from a client's request.
         AppendError::NotFollowing
         | AppendError::NotAtEnd { .. }
         | AppendError::NotFileStart { .. }

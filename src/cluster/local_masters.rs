@@ -1,13 +1,14 @@
-//! Which master a slave follows, as far as the container knows.
+//! Registry of the masters in this process, and the choice of the master that a slave replicates from.
 //!
 //! ```text
-//! a master of the same cluster and name serves in this process ------------\
-//! the NameServers' answer to 103 that names a master, when it is news ------+--> Upstream of the slave
-//! what was known before: NameServers, or a master that spoke itself (906) --/
+//! an online master with the same cluster and name in this process ------------\
+//! a new master address in a NameServer's response to REGISTER_BROKER (103) ----+--> Upstream of the slave
+//! the last known master, from a NameServer or from the master itself (906) ---/
 //! ```
 //!
-//! The first line that has an answer counts; `haMasterAddress` replaces the address for the log, whatever the answer. A master of this
-//! process that is still joining its group is offered to nobody, but whoever knows its address from itself finds its local link too.
+//! The first source that has a master wins, and `haMasterAddress` always overrides the replication address. A
+//! pre-online master of this process is not offered to slaves, but a slave that already has its address gets its local
+//! link too.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -25,7 +26,7 @@ pub(crate) struct LocalMasters {
     by_name: watch::Sender<LocalMasterTable>,
 }
 
-/// By cluster and name.
+/// Local masters by cluster and broker name.
 pub(crate) type LocalMasterTable = BTreeMap<(String, String), LocalMaster>;
 
 /// A master of this process.
@@ -33,13 +34,13 @@ pub(crate) type LocalMasterTable = BTreeMap<(String, String), LocalMaster>;
 pub(crate) struct LocalMaster {
     /// How this process reaches it.
     upstream: Upstream,
-    /// How it calls itself: for requests and for the log.
+    /// Its advertised addresses for requests and for replication.
     advertised: [String; 2],
-    /// It has joined its group.
+    /// Whether it has finished the pre-online phase.
     is_online: bool,
 }
 
-/// A master that may take messages of others.
+/// A master that may accept messages escaping from other brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EscapeTarget {
     /// Its broker name.
@@ -53,12 +54,12 @@ impl LocalMasters {
         LocalMasters { by_name: watch::Sender::new(BTreeMap::new()) }
     }
 
-    /// Signals whenever a master comes, begins to serve or ends.
+    /// Returns a receiver that is notified whenever a master starts, comes online or stops.
     pub(crate) fn subscribe(&self) -> watch::Receiver<LocalMasterTable> {
         self.by_name.subscribe()
     }
 
-    /// A broker takes links, or has joined its group; only a master is noted.
+    /// Records that a broker accepts replication links or has come online. Brokers other than masters are ignored.
     pub(crate) fn register(&self, broker: &config::Broker, bind: IpAddr, local_link: &LocalLink, is_online: bool) {
         if is_master(broker) {
             let master = LocalMaster {
@@ -70,7 +71,7 @@ impl LocalMasters {
         }
     }
 
-    /// A broker is not there any more.
+    /// Removes a broker that has stopped.
     pub(crate) fn unregister(&self, broker: &config::Broker) {
         if is_master(broker) {
             self.by_name.send_modify(|known| drop(known.remove(&group_key(&broker.identity))));
@@ -96,7 +97,7 @@ impl LocalMasters {
 }
 
 impl LocalMaster {
-    /// Whether somebody who was told these addresses was told of this master.
+    /// Whether the reported addresses refer to this master.
     fn has_address(&self, reported: &Upstream) -> bool {
         let own = &self.upstream;
         let matches = |reported: &Option<String>, own: &Option<String>, advertised: &String| {
@@ -107,7 +108,8 @@ impl LocalMaster {
     }
 }
 
-/// What a slave is to know of its master; `news` is what NameServers say now and did not say before, `known` what it knew.
+/// Returns the master that a slave should use. `reported` is a master newly reported by the NameServers, and `known` is
+/// the slave's current one.
 pub(crate) fn upstream(
     broker: &config::Broker,
     local_master: Option<&LocalMaster>,
@@ -125,8 +127,9 @@ pub(crate) fn upstream(
     upstream
 }
 
-/// A local link leads to a broker of this process, or nowhere. In a group whose slaves act as master nothing is left of a neighbour that has
-/// ended: it comes back by joining, and takes over from its slaves what they have before they copy from it again.
+/// Chooses among the sources in the module's order. A local link is kept only while it leads to a broker of this
+/// process. In acting-master mode a stopped local master is forgotten entirely: it returns through the pre-online phase
+/// and catches up from its slaves before they replicate from it again.
 fn choose(
     local_master: Option<&LocalMaster>,
     reported: Option<Upstream>,
@@ -150,7 +153,8 @@ fn choose(
     }
 }
 
-/// Members of DLedger groups find their leader by themselves, and Java's container does not count them as masters either.
+/// Members of DLedger groups find their leader by themselves, and Java's container does not count them as masters
+/// either.
 fn is_master(broker: &config::Broker) -> bool {
     broker.identity.id == BrokerId::MASTER && !broker.is_elected()
 }
@@ -159,7 +163,8 @@ fn group_key(identity: &BrokerIdentity) -> (String, String) {
     (identity.cluster.clone(), identity.name.clone())
 }
 
-/// Addresses under which this process reaches a broker of its own: `brokerIP1` may be one that only others can use.
+/// Returns the addresses at which this process reaches one of its own brokers; `brokerIP1` may be reachable only from
+/// outside.
 fn local_upstream(broker: &config::Broker, bind: IpAddr, local_link: &LocalLink) -> Upstream {
     let endpoint = |advertised: IpAddr, port| {
         let ip = if bind.is_unspecified() { advertised } else { bind };
@@ -199,7 +204,7 @@ mod tests {
         check(None, Some("told"), upstream("known"), upstream("told"));
         check(None, None, upstream("known"), upstream("known"));
         check(None, None, Upstream::default(), Upstream::default());
-        // Whoever joins is found by those it has told.
+        // A pre-online master is found only by slaves that already have its address.
         check(joining(), None, Upstream::default(), Upstream::default());
         check(joining(), None, upstream("known"), upstream("known"));
         check(joining(), Some("told"), upstream("beside"), upstream("told"));
@@ -216,7 +221,7 @@ mod tests {
         };
         check(None, false, upstream("beside"));
         check(None, true, Upstream::default());
-        // It is back already, and joins.
+        // The master has already restarted and is pre-online.
         check(Some(master("beside", &LocalLink::new().0, false)), true, Upstream::default());
     }
 }

@@ -1,14 +1,16 @@
-//! What brokers do together: who is there, who leads a group, and messages that another one is to store.
+//! Cooperation between brokers: NameServer registration, DLedger messaging, and forwarding of messages to other
+//! masters.
 //!
 //! ```text
-//! container (a broker's life) --registration--> NameServers --who is there--> the life, and from it the broker
-//!                             --members-------> members of its DLedger group, in this process and in others
-//!                             --masters-------> the masters of this process: whom a slave follows, who takes a message
-//! broker --------------------- escape --------> another master
+//! broker's lifecycle task --registration-------> NameServers --group members--> lifecycle task --> broker
+//!                         --dledger_transport--> members of its DLedger group, in this process and in others
+//!                         --local_masters------> masters of this process, for replication and escape
+//! broker -------------------escape-------------> another master
 //! ```
 //!
-//! Invariants: a NameServer or member that does not answer holds up no other; nothing here decides for a broker, it only says what others said.
-//! Must not know: the container's configuration file, ports and restarts; what a broker does with what it hears.
+//! Invariants: an unresponsive NameServer or member delays no other. This module only relays information and makes no
+//! decisions for a broker. It must not know about the container's configuration file, ports and restarts, or what a
+//! broker does with the information.
 
 pub(crate) mod dledger_transport;
 pub(crate) mod escape;

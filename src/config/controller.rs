@@ -1,4 +1,5 @@
-//! From `[controller]`, a `controller.conf` or the keys of a NameServer's table to a [`Controller`].
+//! Construction of the [`Controller`] options from `[controller]`, a `controller.conf` or the keys in a NameServer's
+//! table.
 
 use std::net::SocketAddr;
 
@@ -11,17 +12,18 @@ use super::raw::{Document, RawEntry, RawTable};
 use super::resolve::{Diagnostics, resolve};
 use super::values::{Value, Values};
 
-/// That of Java's `controller-standalone.conf`.
+/// The port in Java's `controller-standalone.conf`.
 const DEFAULT_PORT: u16 = 9878;
 
-/// Each change goes to all of them.
+/// Maximum size of a Controller group. It is limited because every change is replicated to all members.
 const PEERS_MAX: usize = 15;
 
 const PEERS_KEY: &str = "controllerDLegerPeers";
 const CONFIG_STORE_PATH_KEY: &str = "configStorePath";
 const SELF_ID_KEY: &str = "controllerDLegerSelfId";
 
-/// With `enableControllerInNamesrv` one table configures both, as in Java; what `[controller]` says wins.
+/// Moves the Controller's keys out of the NameServer's table. With `enableControllerInNamesrv`, one table configures
+/// both, as in Java. Keys in `[controller]` take precedence.
 pub(super) fn split_from_namesrv(mut document: Document) -> Document {
     let Some(namesrv) = &mut document.namesrv else { return document };
     let enable_entry = namesrv.entries.iter().rfind(|entry| entry.key == "enableControllerInNamesrv");
@@ -39,7 +41,7 @@ pub(super) fn split_from_namesrv(mut document: Document) -> Document {
     document
 }
 
-/// None when something is wrong; then `findings` says what.
+/// Builds the Controller's options. Returns `None` after adding the errors to `diagnostics` if they are invalid.
 pub(super) fn build(
     table: &RawTable,
     container: &Values,
@@ -54,7 +56,7 @@ pub(super) fn build(
         return None;
     }
     if peers.len().is_multiple_of(2) {
-        let remark = "an even number of Controllers survives no more failures than one fewer";
+        let remark = "an even number of Controllers tolerates no more failures than a group with one Controller fewer";
         diagnostics.warnings.push(&values.location(PEERS_KEY), PEERS_KEY, remark);
     }
     Some(Controller::from_values(values))
@@ -85,9 +87,11 @@ fn find_contradiction(values: &Values, peers: &[Peer]) -> Option<(&'static str, 
         self_id if peers.iter().any(|peer| Some(peer.member) == member(self_id)) => None,
         _ if is_jraft(values) && !values.is_set(SELF_ID_KEY) => Some((
             "jRaftServerId",
-            "jRaftServerId must be among jRaftInitConf, and jRaftControllerRPCAddr have an address for each".into(),
+            "jRaftServerId must be listed in jRaftInitConf, and jRaftControllerRPCAddr must have an address for \
+             each entry"
+                .into(),
         )),
-        "" => Some((SELF_ID_KEY, format!("{SELF_ID_KEY} is missing: which of {PEERS_KEY} is this?"))),
+        "" => Some((SELF_ID_KEY, format!("{SELF_ID_KEY} is missing: set it to this Controller's id in {PEERS_KEY}"))),
         self_id => Some((SELF_ID_KEY, format!("{SELF_ID_KEY} = {self_id} is not among {PEERS_KEY}"))),
     }
 }

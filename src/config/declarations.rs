@@ -1,4 +1,5 @@
-//! Where the file of a process names its brokers: which line makes it last that one was added or removed while the process ran.
+//! Locations of the broker declarations in the configuration file. They are used to explain to an operator which line
+//! to edit so that a broker added or removed at run time stays that way after a restart.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,30 +12,32 @@ use super::rules::normalize;
 use super::{BUILT_IN_NAME, Config};
 use crate::protocol::ids::BrokerIdentity;
 
-/// Key of a Java container's file.
+/// The key that lists the broker files in a Java container's configuration.
 const CONFIG_PATHS_KEY: &str = "brokerConfigPaths";
-/// Whoever made an empty one would lose the brokers that run without it.
-const CREATE_FILE_HINT: &str = " (there is none yet: `mqcontainer check --built-in > container.toml` makes it)";
+/// Advice for a process that runs the built-in configuration. An operator who created an empty file instead would lose
+/// the built-in brokers.
+const CREATE_FILE_HINT: &str =
+    " (this file does not exist yet: create it with `mqcontainer check --built-in > container.toml`)";
 
-/// Where brokers are named.
+/// The locations at which the configuration declares its brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BrokerDeclarations {
     file: Arc<Path>,
-    /// Where `brokerConfigPaths` stands, if it does.
+    /// Location of `brokerConfigPaths`, if it is set.
     config_paths_location: Option<SourceLocation>,
-    /// It is a Java container's: properties, not tables.
+    /// Whether the file is a Java container's properties file rather than TOML.
     is_java: bool,
     brokers: BTreeMap<BrokerIdentity, BrokerDeclaration>,
 }
 
-/// Where one broker is named.
+/// The declaration of one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BrokerDeclaration {
-    /// Of its table, or of the key that names its file.
+    /// Location of the broker's table, or of the key that lists its file.
     pub location: SourceLocation,
-    /// Its own file, if it has one.
+    /// The broker's `.conf` file, if it has one.
     pub conf: Option<PathBuf>,
-    /// Whether its table says more than which file it has.
+    /// Whether the broker's table has keys other than `include`.
     pub has_inline_keys: bool,
 }
 
@@ -69,7 +72,7 @@ impl BrokerDeclarations {
 }
 
 impl Config {
-    /// What the next start will find: the file as it stands now. None when it cannot be read.
+    /// Loads the configuration file again, as the next start would. Returns `None` if it is unreadable or invalid.
     #[must_use]
     pub fn reload(&self, host_env: &HostEnv) -> Option<Config> {
         let file = &self.declarations.file;
@@ -77,7 +80,8 @@ impl Config {
         Config::load(file, &content, host_env).ok().map(|(config, _warnings)| config)
     }
 
-    /// How long a broker stays that was added with this file and has its messages in `store`, in words for whoever added it.
+    /// Describes for the operator whether a broker added from `conf`, with its store in `store`, survives a restart,
+    /// and how to make it permanent.
     #[must_use]
     pub fn describe_add_persistence(&self, broker: &BrokerIdentity, conf: &Path, store: &Path) -> String {
         let declarations = &self.declarations;
@@ -95,33 +99,35 @@ impl Config {
                     format!("add a table [[broker]] with the line include = \"{conf}\" to {file}")
                 }
             };
-            return format!("only until the container's next start; to make it last, {remedy}");
+            return format!("only until the container's next start; to make it permanent, {remedy}");
         };
         let location = &declaration.location;
         match &declaration.conf {
             Some(declared_conf)
                 if self.is_same_path(declared_conf, conf) && self.is_same_path(self.store_root(broker), store) =>
             {
-                let inline_note = if declaration.has_inline_keys { ", with what else that table has" } else { "" };
-                format!("it is there after the container's next start too, as {location} says{inline_note}")
+                let inline_note =
+                    if declaration.has_inline_keys { ", together with the other keys of that table" } else { "" };
+                format!("it is also started at the container's next start, as configured at {location}{inline_note}")
             }
             other => {
                 let (conf, store) = (conf.display(), self.store_root(broker).display());
                 let remedy = match other {
                     Some(other) if declarations.config_paths_location.as_ref() == Some(location) => {
-                        format!("put {conf} in the place of {} in {CONFIG_PATHS_KEY} at {location}", other.display())
+                        format!("use {conf} instead of {} in {CONFIG_PATHS_KEY} at {location}", other.display())
                     }
                     _ => format!("leave only the line include = \"{conf}\" in the table [[broker]] at {location}"),
                 };
                 format!(
-                    "only until the container's next start, which starts the one of {location} instead, with the messages in {store}; to make this \
-                     one last, {remedy}"
+                    "only until the container's next start, which starts the broker configured at {location} \
+                     instead, with the messages in {store}; to make this one permanent, {remedy}"
                 )
             }
         }
     }
 
-    /// How long a broker stays away that was removed and had its messages in `store`, in words for whoever removed it.
+    /// Describes for the operator whether a removed broker, whose store is in `store`, returns after a restart, and how
+    /// to make the removal permanent.
     #[must_use]
     pub fn describe_remove_persistence(&self, broker: &BrokerIdentity, store: &Path) -> String {
         let declarations = &self.declarations;
@@ -129,27 +135,27 @@ impl Config {
             return format!("it does not come back by itself: {} does not name it", declarations.file.display());
         };
         let removal = match declarations.config_paths_location.as_ref() == Some(location) {
-            true => format!("its file out of {CONFIG_PATHS_KEY}"),
-            false => "the table [[broker]] away".to_owned(),
+            true => format!("its file from {CONFIG_PATHS_KEY}"),
+            false => "the table [[broker]]".to_owned(),
         };
         let messages = match self.store_root(broker) {
             declared_store if self.is_same_path(declared_store, store) => "it has now".to_owned(),
             declared_store => format!("in {}", declared_store.display()),
         };
         format!(
-            "only until the container's next start, which brings it back with the messages {messages}; to make it last, take {removal} at \
-             {location}{}",
+            "only until the container's next start, which brings it back with the messages {messages}; to make it \
+             permanent, remove {removal} at {location}{}",
             if declarations.is_built_in() { CREATE_FILE_HINT } else { "" }
         )
     }
 
-    /// Where a broker that the file names has its messages.
+    /// Returns the store root of a declared broker, or an empty path if it is not declared.
     fn store_root(&self, broker: &BrokerIdentity) -> &Path {
         let configured = self.brokers.iter().find(|configured| configured.identity == *broker);
         configured.map_or(Path::new(""), |configured| &configured.store.root)
     }
 
-    /// Whether two paths are one, by text alone.
+    /// Compares two paths lexically, without accessing the file system.
     fn is_same_path(&self, path_a: &Path, path_b: &Path) -> bool {
         let [path_a, path_b] = [path_a, path_b].map(|path| normalize(&self.current_dir.join(path)));
         path_a == path_b

@@ -1,17 +1,17 @@
-//! Files as editors and other systems save them, as text: with a byte order mark, in UTF-16, with any line ends.
+//! Decoding of configuration files: byte order marks, UTF-16 and all kinds of line endings.
 
 use std::borrow::Cow;
 
-/// The text of a file in a Unicode encoding, with or without its mark. A lone carriage return ends a line, as in Java.
+/// Decodes UTF-8 or UTF-16, with or without a byte order mark. A lone carriage return ends a line, as in Java.
 ///
 /// # Errors
-/// Up to where the bytes are UTF-8.
+/// Returns the length of the valid prefix if the content is invalid UTF-8.
 pub fn decode(content: &[u8]) -> Result<Cow<'_, str>, usize> {
     let text = match content {
         [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest)?,
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        // Without a mark: the zeros beside the letters tell.
+        // Without a byte order mark, UTF-16 is recognized by the zero byte next to an ASCII character.
         [first, 0, ..] if *first != 0 => decode_utf16(content, u16::from_le_bytes),
         [0, second, ..] if *second != 0 => decode_utf16(content, u16::from_be_bytes),
         _ => decode_utf8(content)?,
@@ -19,7 +19,8 @@ pub fn decode(content: &[u8]) -> Result<Cow<'_, str>, usize> {
     Ok(normalize_line_endings(text))
 }
 
-/// The text of a properties file. What is in no Unicode encoding is Latin-1, as Java reads it, which takes any bytes in comments.
+/// Decodes a properties file. Content that is not valid Unicode is read as Latin-1, as in Java, so comments may contain
+/// any bytes.
 #[must_use]
 pub fn properties(content: &[u8]) -> Cow<'_, str> {
     decode(content)

@@ -1,15 +1,15 @@
-//! What can be wrong with a configuration. Every problem is kept, so that one run of `check` shows them all.
+//! Configuration errors and warnings. All problems are collected, so that one run of `check` shows them all.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Where a key, table or file stands.
+/// The file and line of a key or table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SourceLocation {
-    /// As the user named the file.
+    /// The path as the user wrote it.
     pub file: Arc<Path>,
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
 }
 
@@ -25,27 +25,27 @@ pub enum Error {
     /// A file cannot be read.
     #[error("{}{}: {reason}", location_prefix(.place), .path.display())]
     Unreadable {
-        /// The key that names it; none for the main file.
+        /// Location of the key that refers to the file, or `None` for the main file.
         place: Option<SourceLocation>,
         /// The file.
         path: PathBuf,
-        /// The operating system's words.
+        /// The operating system's error message.
         reason: String,
     },
-    /// Not TOML.
+    /// The file has a syntax error.
     #[error("{place}: {message}")]
     Syntax {
-        /// Where.
+        /// Location of the error.
         place: SourceLocation,
-        /// The parser's words.
+        /// The parser's error message.
         message: String,
     },
-    /// A table of the TOML that does not exist.
+    /// The TOML file has an unknown table.
     #[error("{place}: unknown table or key {name}{}", hint(.nearest))]
     UnknownTable {
-        /// Where.
+        /// Location of the table.
         place: SourceLocation,
-        /// Its name.
+        /// The table's name.
         name: String,
         /// The known table that looks most like it.
         nearest: Option<&'static str>,
@@ -53,21 +53,21 @@ pub enum Error {
     /// A table written in the wrong form.
     #[error("{place}: {name} must be written as {expected}")]
     WrongForm {
-        /// Where.
+        /// Location of the table or key.
         place: SourceLocation,
-        /// Its name.
+        /// Name of the table or key.
         name: String,
-        /// How it is written.
+        /// The correct form.
         expected: &'static str,
     },
-    /// A key nobody knows.
+    /// A key that neither mqcontainer nor Java defines for this table.
     #[error("{place}: unknown key {key} in {section}{}", hint_or_section(.nearest, .elsewhere))]
     UnknownKey {
-        /// Where.
+        /// Location of the key.
         place: SourceLocation,
         /// The key.
         key: String,
-        /// The table it stands in.
+        /// The table that contains the key.
         section: &'static str,
         /// The known key that looks most like it.
         nearest: Option<&'static str>,
@@ -77,69 +77,69 @@ pub enum Error {
     /// A value of the wrong kind or out of bounds.
     #[error("{}{key} = {value}: expected {expected}", location_prefix(.place))]
     BadValue {
-        /// Where; none for a value from the environment.
+        /// Location of the key, or `None` for a value from the environment or a request.
         place: Option<SourceLocation>,
         /// The key.
         key: String,
-        /// The value as it stands there.
+        /// The value as written.
         value: String,
-        /// What is accepted.
+        /// Description of the accepted values.
         expected: String,
     },
-    /// `${...}` with another name than the three that are filled in.
+    /// A `${...}` placeholder other than the three supported ones.
     #[error("{place}: {key} = {value}: only ${{brokerName}}, ${{brokerId}} and ${{brokerClusterName}} are filled in")]
     BadSubstitution {
-        /// Where.
+        /// Location of the key.
         place: SourceLocation,
         /// The key.
         key: String,
-        /// The value as it stands there.
+        /// The value as written.
         value: String,
     },
-    /// A key that must be given is not.
+    /// A required key is missing.
     #[error("{place}: {key} is missing in {section}")]
     Missing {
-        /// The table it should stand in.
+        /// Location of the table that lacks the key.
         place: SourceLocation,
         /// The key.
         key: &'static str,
         /// The table's name.
         section: &'static str,
     },
-    /// A value that Java accepts and this program must not ignore.
+    /// A value that Java accepts but that mqcontainer neither supports nor can safely ignore.
     #[error("{place}: {key} = {value}: {why}")]
     Unsupported {
-        /// Where.
+        /// Location of the key.
         place: SourceLocation,
         /// The key.
         key: &'static str,
-        /// The value as it stands there.
+        /// The value as written.
         value: String,
-        /// Why.
+        /// The reason that the value is not supported.
         why: &'static str,
     },
-    /// Two values of one broker that cannot both be right.
+    /// Two settings conflict.
     #[error("{place}: {what}")]
     Contradiction {
-        /// Where the second stands.
+        /// Location of the second setting.
         place: SourceLocation,
-        /// Both, and the rule.
+        /// Description of both settings and the rule that they break.
         what: String,
     },
     /// Two brokers with one identity.
     #[error("{place}: broker {identity} is already defined at {first}")]
     DuplicateIdentity {
-        /// The second.
+        /// Location of the second broker.
         place: SourceLocation,
         /// Java's canonical name.
         identity: String,
-        /// The first.
+        /// Location of the first broker.
         first: SourceLocation,
     },
-    /// Two owners of one port.
+    /// Two components are configured with the same port.
     #[error("{place}: port {port} is {owner} and already {other} at {first}")]
     PortCollision {
-        /// Where the second owner's port stands.
+        /// Location of the second owner's port setting.
         place: SourceLocation,
         /// The port.
         port: u16,
@@ -147,7 +147,7 @@ pub enum Error {
         owner: String,
         /// The first owner.
         other: String,
-        /// Where the first owner's port stands.
+        /// Location of the first owner's port setting.
         first: SourceLocation,
     },
     /// Two store directories that are equal or one inside the other.
@@ -158,18 +158,18 @@ pub enum Error {
     Ambiguous {
         /// The file.
         file: String,
-        /// Which kinds, and the key that decides for each.
+        /// The possible kinds, each with the key that identifies it.
         kinds: String,
     },
-    /// Neither brokers nor a NameServer.
+    /// The file configures no broker, NameServer, Controller or Proxy.
     #[error("{file}: nothing to run: {missing}")]
     NothingToRun {
         /// The main file.
         file: String,
-        /// What to add to a file of its kind.
+        /// Advice on what to add to the file.
         missing: &'static str,
     },
-    /// UPDATE_BROKER_CONFIG names a key that may not be changed over the wire; Java's words, code 16.
+    /// UPDATE_BROKER_CONFIG names a key that may not be changed remotely. The text and response code (16) are Java's.
     #[error("Can not update config in black list.")]
     BlackListed {
         /// The key.
@@ -180,7 +180,7 @@ pub enum Error {
     NotReloadable {
         /// The key.
         key: String,
-        /// Where it is to be changed.
+        /// The file in which to change the key.
         file: String,
     },
     /// UPDATE_BROKER_CONFIG names a key that does nothing here.
@@ -188,7 +188,7 @@ pub enum Error {
     NoEffect {
         /// The key.
         key: &'static str,
-        /// Why.
+        /// The reason that the key has no effect.
         why: &'static str,
     },
     /// UPDATE_BROKER_CONFIG names a key of Java that this program does not implement.
@@ -200,7 +200,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Where to look, if it is somewhere.
+    /// Returns the location of the error, if it has one.
     #[must_use]
     pub fn place(&self) -> Option<&SourceLocation> {
         match self {
@@ -229,19 +229,19 @@ impl Error {
 /// Two store directories that are equal or one inside the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathCollision {
-    /// Where the second path stands.
+    /// Location of the second path's setting.
     pub place: SourceLocation,
     /// The second path, absolute.
     pub path: PathBuf,
-    /// Whose it is.
+    /// The key and broker that use the second path.
     pub owner: String,
     /// "the same as", "inside" or "around".
     pub relation: &'static str,
     /// The first path, absolute.
     pub other_path: PathBuf,
-    /// Whose it is.
+    /// The key and broker that use the first path.
     pub other: String,
-    /// Where it stands.
+    /// Location of the first path's setting.
     pub first: SourceLocation,
 }
 
@@ -265,19 +265,19 @@ fn hint_or_section(nearest: &Option<&'static str>, elsewhere: &Option<&'static s
     elsewhere.map_or_else(|| hint(nearest), |section| format!(", it belongs in {section}"))
 }
 
-/// All problems of one reading, in the order of file and line; never empty when returned as an error.
+/// All errors from loading a configuration, sorted by file and line. Never empty when returned as an error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
 pub struct Errors(pub Vec<Error>);
 
 impl Errors {
-    /// The main file cannot be read.
+    /// Creates the error for an unreadable main file.
     #[must_use]
     pub fn unreadable(path: &Path, error: &std::io::Error) -> Errors {
         let reason = format!("{error}; --help says which files -c takes");
         Errors(vec![Error::Unreadable { place: None, path: path.to_owned(), reason }])
     }
 
-    /// Whether UPDATE_BROKER_CONFIG is to be answered with NO_PERMISSION (16) instead of an ordinary error.
+    /// Returns whether the response to UPDATE_BROKER_CONFIG must be NO_PERMISSION (16) instead of an ordinary error.
     #[must_use]
     pub fn is_black_listed(&self) -> bool {
         matches!(self.0.as_slice(), [Error::BlackListed { .. }])
@@ -293,13 +293,13 @@ impl Errors {
         self.0.dedup();
     }
 
-    /// `value` if there is no problem.
+    /// Returns `value` if there are no errors, otherwise the sorted errors.
     pub(crate) fn into_result<T>(mut self, value: Option<T>) -> Result<T, Errors> {
         self.sort_and_dedup();
         match value {
             Some(value) if self.0.is_empty() => Ok(value),
             _ => {
-                assert!(!self.0.is_empty(), "no value and no reason");
+                assert!(!self.0.is_empty(), "a missing value must come with an error");
                 Err(self)
             }
         }
@@ -318,18 +318,18 @@ impl fmt::Display for Errors {
     }
 }
 
-/// Something a user should know that does not stop the start.
+/// A configuration problem that does not prevent startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
-    /// Where it stands first.
+    /// Location of the key's first occurrence.
     pub place: SourceLocation,
     /// The key.
     pub key: String,
-    /// What about it.
+    /// Description of the problem.
     pub message: &'static str,
     /// A known key that looks like it.
     pub nearest: Option<&'static str>,
-    /// How many more places have it.
+    /// Number of further occurrences of the key.
     pub more: usize,
 }
 

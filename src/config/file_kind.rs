@@ -1,4 +1,4 @@
-//! What kind of file somebody names: one rule, by its keys.
+//! Detection of a configuration file's format and of the component that it configures.
 
 use std::path::Path;
 
@@ -6,24 +6,26 @@ use super::error::Error;
 use super::keys::Section;
 use super::raw::RawTable;
 
-/// Whether a text is TOML: everything of ours stands in a table there, and properties have none.
+/// Returns whether a file is TOML, judging by its extension or a table header. Every TOML key of mqcontainer is in a
+/// table, and properties files have no tables.
 pub fn is_toml(file: &Path, text: &str) -> bool {
     let is_table_header = |line: &str| line.starts_with('[') && line.contains(']') && !line.contains("]=");
     file.extension().is_some_and(|extension| extension == "toml")
         || text.lines().any(|line| is_table_header(line.trim()))
 }
 
-/// Whose properties these are: keys that only one kind of file has tell.
+/// Detects which component a properties file configures, from the keys that only one component has.
 ///
 /// # Errors
-/// When none or more than one kind has such keys; the message names the key that decides.
+/// Fails if the keys match no component or several. The message names the key that identifies each candidate.
 pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
     const KINDS: [Section; 3] = [Section::Container, Section::Broker, Section::Namesrv];
     let is_exclusive_to = |section: Section, name: &str| {
         section.knows(name) && KINDS.into_iter().all(|other| other == section || !other.knows(name))
     };
     let has_exclusive_key = |section: &Section| table.entries.iter().any(|entry| is_exclusive_to(*section, &entry.key));
-    // A NameServer's file may have a Controller's keys, and a Controller's has some that a NameServer or a broker has too.
+    // A NameServer's file may have a Controller's keys, and a Controller's has some that a NameServer or a broker has
+    // too.
     let is_controller_key = |name: &str| Section::Controller.knows(name);
     let names = || table.entries.iter().map(|entry| entry.key.as_str());
     if names().any(|name| is_controller_key(name) && !KINDS.iter().any(|kind| kind.knows(name))) {
@@ -48,7 +50,7 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
     }
 }
 
-/// In words, with the key that only such a file needs.
+/// Describes a kind of file and its identifying key, for the error message.
 fn kind(section: Section) -> &'static str {
     match section {
         Section::Container => "of a container, which names its brokers in brokerConfigPaths",

@@ -1,4 +1,4 @@
-//! What the configuration needs from the machine, as values, so that this folder stays pure.
+//! Access to the host's files and environment, injected so that the `config` module does no I/O itself.
 
 use std::io;
 use std::net::IpAddr;
@@ -9,22 +9,22 @@ pub type ReadFile = Box<dyn Fn(&Path) -> io::Result<Vec<u8>> + Send + Sync>;
 /// Looks up an environment variable.
 pub type Variable = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// The machine as the configuration sees it.
+/// The host's files, environment variables and properties that configuration loading needs.
 pub struct HostEnv {
-    /// The one door to files.
+    /// Reads a file. All file access of this module goes through it.
     pub read: ReadFile,
-    /// NAMESRV_ADDR, ROCKETMQ_HOME and HOME are asked for.
+    /// Looks up environment variables such as NAMESRV_ADDR, ROCKETMQ_HOME and HOME.
     pub var: Variable,
     /// The default of `brokerIP1`.
     pub local_address: IpAddr,
-    /// What relative paths are relative to.
+    /// Base directory for relative paths.
     pub current_dir: PathBuf,
     /// Processors this process may use.
     pub cores: usize,
 }
 
 impl HostEnv {
-    /// HOME, or the working directory where there is none.
+    /// Returns HOME, or the working directory if it is not set.
     pub(crate) fn home(&self) -> PathBuf {
         (self.var)("HOME").map_or_else(|| self.current_dir.clone(), PathBuf::from)
     }

@@ -1,4 +1,5 @@
-//! From `container.toml` and what it names to a [`Config`], and from one `.conf` to a [`Broker`].
+//! Loading of a [`Config`] from `container.toml` and the files that it refers to, and of a [`Broker`] from one `.conf`
+//! file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,20 +19,21 @@ use super::resolve::{Diagnostics, broker_default, container_default, namesrv_def
 use super::rules::{check_broker, check_neighbours, check_process_ports, warn_broker, warn_unreachable};
 use super::values::{Entry, Value, Values};
 
-/// Key of a `[[broker]]` table that names a `.conf`, relative to the file it stands in.
+/// The key of a `[[broker]]` table that names a `.conf` file. The path is relative to the file that contains the key.
 pub(super) const INCLUDE: &str = "include";
 
-/// `listenPort` of a broker that has a process to itself.
+/// Default `listenPort` of a standalone broker.
 const STANDALONE_BROKER_PORT: i64 = 10_911;
 
-/// NameServers, in `[container]` and in a broker's own file.
+/// The key that lists the NameServers, both in `[container]` and in a broker's own file.
 const NAMESRV_ADDR: &str = "namesrvAddr";
 
 impl Config {
-    /// Reads the `content` of `file` and every file it names. Properties are a Java container's, broker's or NameServer's, as their keys say.
+    /// Loads the `content` of `file` and every file that it refers to. For a properties file, the keys determine
+    /// whether it configures a container, broker, NameServer or Controller.
     ///
     /// # Errors
-    /// Every problem found, in the order of file and line.
+    /// Returns every problem found, sorted by file and line.
     pub fn load(file: &Path, content: &[u8], host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
         let mut diagnostics = Diagnostics::default();
         let file: Arc<Path> = file.into();
@@ -51,11 +53,11 @@ impl Config {
         Ok((config, diagnostics.warnings))
     }
 
-    /// The broker a `.conf` describes, over this configuration's `[defaults]`, as ADD_BROKER (902) wants it. Whether it can run beside
-    /// the others is for [`Config::check_neighbours`] to say.
+    /// Loads a broker from a `.conf` file on top of this configuration's `[defaults]`, for ADD_BROKER (902). Use
+    /// [`Config::check_neighbours`] to check it for conflicts with other brokers.
     ///
     /// # Errors
-    /// Every problem found in the file.
+    /// Returns every problem found in the file.
     pub fn broker_from_conf(&self, path: &Path, host_env: &HostEnv) -> Result<(Broker, Warnings), Errors> {
         let mut diagnostics = Diagnostics::default();
         let source = read_conf(path, None, host_env, &mut diagnostics.errors)
@@ -68,19 +70,19 @@ impl Config {
         Ok((broker, diagnostics.warnings))
     }
 
-    /// Warns whoever is to run these brokers when they register nowhere.
+    /// Adds a warning if there are brokers but no NameServer for them to register with.
     pub fn warn_unregistered(&self, warnings: &mut Warnings) {
         const WARNING: &str =
-            "nobody names a NameServer, nor does NAMESRV_ADDR of the environment: clients do not find the brokers";
+            "no NameServer is set here or in the NAMESRV_ADDR environment variable, so clients cannot find the brokers";
         if self.container.namesrv_addrs.is_empty() && !self.brokers.is_empty() {
             warnings.push(&self.container.values.location(NAMESRV_ADDR), NAMESRV_ADDR, WARNING);
         }
     }
 
-    /// Whether `new` can run beside the container's own ports and `running`.
+    /// Checks that `new` conflicts neither with the container's own ports nor with the `running` brokers.
     ///
     /// # Errors
-    /// Every clash of identity, port or directory.
+    /// Returns every conflict of identity, port or directory.
     pub fn check_neighbours<'a>(
         &self,
         running: impl IntoIterator<Item = &'a Broker>,
@@ -92,18 +94,18 @@ impl Config {
     }
 }
 
-/// Properties in the place that a `container.toml` has for them.
+/// Converts a properties file into the equivalent `container.toml` document.
 pub(super) fn document_from_properties(table: RawTable) -> Result<Document, Error> {
     let location = table.location.clone();
     Ok(match detect_section(&table)? {
         Section::Namesrv => Document { namesrv: Some(table), ..Document::default() },
         Section::Controller => Document { controller: Some(table), ..Document::default() },
         Section::Broker => {
-            // A broker that has a process to itself says where that listens.
+            // In a standalone broker's file, `bindAddress` applies to the whole process.
             let is_process_key = |entry: &RawEntry| entry.key == "bindAddress";
             let (process, mut broker_entries): (Vec<_>, Vec<_>) = table.entries.into_iter().partition(is_process_key);
             if broker_entries.iter().all(|entry| entry.key != "listenPort") {
-                // Java's default of a broker that is in no container.
+                // Java's default port for a standalone broker.
                 let value = RawValue::Int(STANDALONE_BROKER_PORT);
                 broker_entries.push(RawEntry {
                     key: "listenPort".to_owned(),
@@ -124,7 +126,8 @@ pub(super) fn document_from_properties(table: RawTable) -> Result<Document, Erro
     })
 }
 
-/// None when something that others depend on is wrong; then `findings` says what.
+/// Builds the configuration and adds all problems to `diagnostics`. Returns `None` if a part that others depend on is
+/// invalid.
 fn build(
     start: &SourceLocation,
     document: &Document,
@@ -189,12 +192,12 @@ fn build(
     Some(config)
 }
 
-/// Whether a table of the process is a properties file.
+/// Returns whether the table was read from a properties file.
 fn is_properties_file(table: &RawTable) -> bool {
     table.entries.iter().any(|entry| entry.properties.is_some())
 }
 
-/// Values of `[container]`, perhaps without `namesrvAddr`, and the NameServer inside.
+/// The values of `[container]`, in which `namesrvAddr` may still be missing, and the embedded NameServer.
 type ProcessConfig = (Values, Option<Namesrv>);
 
 fn build_process(
@@ -222,14 +225,14 @@ fn build_process(
     if let Some(Entry { value: Value::Path(path), .. }) = values.entries.get_mut("log.file")
         && let Ok(relative) = path.strip_prefix("~")
     {
-        // Where Java's logs are, and nobody else fills it in here as a shell would.
+        // Expand `~` here because no shell does it. Java also keeps its logs under the home directory.
         *path = host_env.home().join(relative);
     }
     Some((values, namesrv))
 }
 
-/// The NameServers when `[container]` names none: without one inside those that the brokers' own files name, as in Java; else the environment's,
-/// else the one inside.
+/// Returns the NameServers to use when `[container]` sets none. Without an embedded NameServer, the brokers' own files
+/// come first, as in Java. The next choices are NAMESRV_ADDR and then the embedded NameServer.
 fn namesrv_addrs(
     embedded: Option<&Namesrv>,
     brokers: &[Broker],
@@ -243,8 +246,8 @@ fn namesrv_addrs(
         for (other, _) in configured.filter(|(_, other)| other.value != entry.value) {
             let (name, first) = (other.display_name(), first.display_name());
             let message = format!(
-                "namesrvAddr of {name} is another one than that of {first}: the brokers of one process register at the same \
-                 NameServers, name them in [container]"
+                "namesrvAddr of {name} differs from that of {first}: all brokers of a process use the same \
+                 NameServers, so set them in [container]"
             );
             errors.push(Error::Contradiction { place: other.values.location(NAMESRV_ADDR), what: message });
         }
@@ -274,9 +277,9 @@ fn namesrv_addrs(
     Some(Value::List(addrs.into_iter().collect(), ';'))
 }
 
-/// What a broker's own file says of NameServers is replaced by what the container says.
+/// Warns about brokers whose own `namesrvAddr` is overridden by the container's.
 fn warn_other_name_servers(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
-    const WARNING: &str = "not used: the NameServers of the container count for all its brokers";
+    const WARNING: &str = "ignored: the container's NameServers apply to all its brokers";
     for broker in brokers.iter().filter(|broker| broker.values.is_set(NAMESRV_ADDR)) {
         if broker.values.list(NAMESRV_ADDR) != container.namesrv_addrs {
             warnings.push(&broker.values.location(NAMESRV_ADDR), NAMESRV_ADDR, WARNING);
@@ -291,15 +294,15 @@ fn build_http(document: &Document, diagnostics: &mut Diagnostics) -> Option<Http
     Some(Http::from_values(values))
 }
 
-/// What one broker is made of, besides the defaults.
+/// The raw configuration of one broker, without `[defaults]`.
 struct BrokerSource {
     location: SourceLocation,
-    /// Where the file of the process names it.
+    /// Location of the broker's declaration in the main file.
     declared_at: SourceLocation,
     /// The included file's entries, then the table's own.
     entries: Vec<RawEntry>,
     origin: Option<PathBuf>,
-    /// Whether the table itself has any.
+    /// Whether the `[[broker]]` table has keys other than `include`.
     has_inline_keys: bool,
 }
 
@@ -346,7 +349,7 @@ fn broker_sources(
     sources
 }
 
-/// A `[[broker]]` table with its `include` read; none when that is not possible.
+/// Merges a `[[broker]]` table with its `include` file. Returns `None` if that file cannot be read.
 fn broker_table(table: &RawTable, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<BrokerSource> {
     let (include, inline_entries): (Vec<&RawEntry>, Vec<&RawEntry>) =
         table.entries.iter().partition(|entry| entry.key == INCLUDE);
@@ -377,7 +380,7 @@ fn broker_table(table: &RawTable, host_env: &HostEnv, diagnostics: &mut Diagnost
     Some(source)
 }
 
-/// A path named in a file, relative to that file.
+/// Resolves `path` relative to the file that contains it.
 pub(super) fn resolve_relative_to(location: &SourceLocation, path: &str) -> PathBuf {
     match location.file.parent() {
         Some(dir) => dir.join(path),

@@ -1,19 +1,20 @@
-//! `container.toml` and stock Java `.conf` files in, options that cannot be wrong out.
+//! Configuration loading: turns `container.toml` and stock Java `.conf` files into validated options.
 //!
 //! ```text
 //! container.toml --raw--------+
-//!                             +--> values: defaults of the table < [defaults] < include < [[broker]]
-//! broker-b.conf --properties--+        | kinds and bounds of keys/, ${brokerName} filled in
+//!                             +--> values: key defaults < [defaults] < include < [[broker]]
+//! broker-b.conf --properties--+        | types and ranges from keys/, ${brokerName} substituted
 //!                                      v
 //!                     rules between keys (role, ports, paths) --> checked: Config, Broker, StoreOptions
 //!                                      ^
 //!          mqadmin updateBrokerConfig --update
 //! ```
 //!
-//! Invariants: every key stands once, in `keys/`, and the defaults, `check`, `container.toml` and docs/reference/configuration.md
-//! follow that table; every problem is reported, with file and line, not only the first; nothing here changes after
-//! it was built. Pure: files, environment and addresses come in through [`Outside`].
-//! Must not know: who uses an option.
+//! Every key is declared once, in `keys/`. The defaults, `check`, `container.toml` and docs/reference/configuration.md
+//! follow that table. All problems are reported, each with its file and line. Options are immutable once built.
+//!
+//! The module does no I/O: files, environment variables and addresses come in through [`HostEnv`]. It must not depend
+//! on the code that uses the options.
 
 mod checked;
 mod controller;
@@ -52,10 +53,11 @@ pub use summary::summary;
 pub use update::{Change, rewrite};
 pub(crate) use values::Value;
 
-/// The configuration used when there is no `container.toml`: a NameServer, a master with its slave and a DLedger group on loopback.
+/// The configuration used when there is no `container.toml`: a NameServer, a master with its slave and a DLedger group
+/// on loopback.
 pub const BUILT_IN: &str = include_str!("../../container.toml");
 
-/// How messages name [`BUILT_IN`].
+/// The file name under which [`BUILT_IN`] appears in messages.
 pub const BUILT_IN_NAME: &str = "built-in container.toml";
 
 #[cfg(test)]

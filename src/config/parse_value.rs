@@ -1,4 +1,4 @@
-//! From a value as written to a value of its kind and within its bounds.
+//! Parsing of raw values, with type and range checks.
 
 use std::path::PathBuf;
 
@@ -9,11 +9,12 @@ use super::units::{TimeUnit, parse_bytes, parse_delay, parse_time};
 use super::values::Value;
 use std::time::Duration;
 
-/// Longest name of a cluster or broker, Java's limit for topic names, which they become.
+/// Maximum length of a cluster or broker name. It is Java's limit for topic names, because these names also become
+/// topics.
 const NAME_MAX: usize = 127;
 
 impl Kind {
-    /// The value of this kind, or none when it is another or out of bounds.
+    /// Parses `raw` as this kind. Returns `None` if it has the wrong type or is out of range.
     #[must_use]
     pub fn read(&self, raw: &RawValue) -> Option<Value> {
         match *self {
@@ -28,7 +29,8 @@ impl Kind {
                 (min..=max).contains(&number).then_some(Value::Int(number))
             }
             Kind::List(separator) => list(raw, separator),
-            // No address has a comma, and many write one for Java's semicolon.
+            // Commas are accepted too: users often write them instead of Java's semicolons, and no address contains
+            // one.
             Kind::Addresses => match raw {
                 RawValue::Text(text) => validated_list(&RawValue::Text(text.replace(',', ";")), is_host_and_port),
                 other => validated_list(other, is_host_and_port),
@@ -44,14 +46,14 @@ impl Kind {
         }
     }
 
-    /// The nearest value within the bounds, of a number that is out of them.
+    /// Returns the nearest bound if `raw` is an out-of-range number, otherwise `None`.
     #[must_use]
     pub fn clamped(&self, raw: &RawValue) -> Option<Value> {
         let (min, max, number) = self.bounds_and_number(raw)?;
         (!(min..=max).contains(&number)).then(|| Value::Int(number.clamp(min, max)))
     }
 
-    /// The bounds, and the number as it is written.
+    /// Returns the minimum, the maximum and the parsed number, without checking the range.
     fn bounds_and_number(&self, raw: &RawValue) -> Option<(i64, i64, i64)> {
         let (min, max, read) = match *self {
             Kind::Int { min, max } => (min, max, number(raw, |text| text.parse().ok())),
@@ -105,7 +107,7 @@ fn list(raw: &RawValue, separator: char) -> Option<Value> {
     Some(Value::List(texts.collect(), separator))
 }
 
-/// A list separated by `;` whose elements are all such.
+/// Parses a list separated by `;`. Returns `None` unless every element satisfies `is_valid`.
 fn validated_list(raw: &RawValue, is_valid: impl Fn(&str) -> bool) -> Option<Value> {
     list(raw, ';').filter(|value| match value {
         Value::List(texts, _) => texts.iter().all(|text| is_valid(text)),
@@ -139,7 +141,7 @@ fn host(text: &str) -> Option<Value> {
         let allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
         (1..=63).contains(&label.len()) && label.chars().all(allowed)
     };
-    // What ends with a number is an address that is misspelt.
+    // A name whose last label is a number is rejected as a mistyped IP address.
     let is_host = text.len() <= 253
         && text.strip_suffix('.').unwrap_or(text).split('.').all(is_label)
         && text.rsplit('.').find(|label| !label.is_empty()).is_some_and(|last| last.parse::<u64>().is_err());

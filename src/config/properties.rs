@@ -8,14 +8,14 @@ use super::error::SourceLocation;
 use super::raw::{PropertiesEntryInfo, RawEntry, RawTable, RawValue};
 use crate::protocol::properties_text::{self, Entry, lines};
 
-/// `key=value` lines, as the answers to GET_BROKER_CONFIG (26) and GET_NAMESRV_CONFIG (319) carry them.
+/// Formats `key=value` lines for the responses to GET_BROKER_CONFIG (26) and GET_NAMESRV_CONFIG (319).
 #[must_use]
 pub fn properties_text(values: &BTreeMap<String, String>) -> String {
     values.iter().map(|(key, value)| format!("{key}={}\n", escape(value))).collect()
 }
 
-/// Reads a properties text. There is no wrong syntax: a line without separator is a key with an empty value.
-/// Values are trimmed at both ends, which Java does only for texts.
+/// Parses a properties file. Parsing never fails: a line without a separator is a key with an empty value. All values
+/// are trimmed at both ends, whereas Java trims only strings.
 pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
     let location = |line| SourceLocation { file: file.clone(), line };
     let entries = entries(text).map(|entry| RawEntry {
@@ -27,8 +27,8 @@ pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
     RawTable { location: location(1), entries: entries.collect() }
 }
 
-/// `text` with `key` set to `value`: the last line that sets it is replaced, else a line is added at the end.
-/// Java rewrites the whole file and loses its comments; here every other line stays as it is.
+/// Returns `text` with `key` set to `value`, by replacing the last line that sets it or appending a line. All other
+/// lines are preserved, whereas Java rewrites the whole file and loses its comments.
 #[must_use]
 pub fn with_value(text: &str, key: &str, value: &str) -> String {
     let line = format!("{key}={}\n", escape(value));
@@ -41,12 +41,14 @@ pub fn with_value(text: &str, key: &str, value: &str) -> String {
     lines.concat()
 }
 
-/// What is copied from a web page has other blanks than Java's.
+/// Splits `text` into entries. Any Unicode whitespace counts, because text copied from a website may contain spaces
+/// that Java does not recognize.
 fn entries(text: &str) -> impl Iterator<Item = Entry> {
     properties_text::entries(text, char::is_whitespace)
 }
 
-/// Whether a backslash is taken away that its writer most likely meant: one before a letter that needs none, or in `D:\store`.
+/// Returns whether unescaping drops a backslash that was probably meant literally: one before a letter that needs no
+/// escape, or one in a Windows path such as `D:\store`.
 fn loses_backslash(text: &str) -> bool {
     let mut chars = text.chars().peekable();
     let mut is_windows_path = false;

@@ -1,4 +1,4 @@
-//! `[proxy]`, and Java's `rmq-proxy.json` behind `-c` or `include`.
+//! Loading of `[proxy]` and of Java's `rmq-proxy.json`, which is passed with `-c` or `include`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use super::raw::{Document, PropertiesEntryInfo, RawEntry, RawTable, RawValue, li
 use super::resolve::{Diagnostics, resolve};
 use super::values::{Value, Values};
 
-/// Of Java's servers only the Proxy is configured in JSON.
+/// Returns whether the file is JSON. Among Java's servers, only the Proxy is configured in JSON.
 pub fn is_json(file: &Path, text: &str) -> bool {
     file.extension().is_some_and(|extension| extension == "json") || text.trim_start().starts_with('{')
 }
 
-/// Whether the process is nothing but a Proxy, and so needs no port at which brokers are added.
+/// Returns whether the process runs only a Proxy and so needs no admin port for adding brokers.
 pub fn is_standalone(document: &Document) -> bool {
     document.proxy.is_some()
         && document.container.is_none()
@@ -28,7 +28,7 @@ pub fn is_standalone(document: &Document) -> bool {
         && document.brokers.is_empty()
 }
 
-/// What Java's `mqproxy` runs with this file: a Proxy, in local mode with a broker.
+/// Builds the document for what Java's `mqproxy` would run with this file: a Proxy, plus a broker in local mode.
 pub fn document(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
     let table = read_json(file, text, errors)?;
     let mut document = Document::default();
@@ -42,7 +42,7 @@ pub fn document(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut E
     Some(Document { proxy: Some(table), ..document })
 }
 
-/// None when something is wrong; then `findings` says what.
+/// Builds the Proxy's options and adds all problems to `diagnostics`. Returns `None` if a value is invalid.
 pub fn build(
     table: &RawTable,
     container: &Container,
@@ -119,7 +119,8 @@ fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<RawTab
     Some(RawTable { location: location(1), entries: entries.collect() })
 }
 
-/// Java's reader has long minded neither case nor dashes, and its manual writes `nameSrvAddr`.
+/// Returns the canonical spelling of a key. Java's parser has long ignored case and dashes, and its manual writes
+/// `nameSrvAddr`.
 fn canonical_key(written: String) -> String {
     let normalized = written.replace(['_', '-'], "");
     let refused = Section::Proxy.refused().iter().map(|key| key.name);

@@ -1,4 +1,5 @@
-//! What stands in the files, key by key with its line, before anything is judged but the TOML grammar and its tables.
+//! Raw contents of configuration files: keys and values with their line numbers. Only the TOML syntax and the table
+//! names are checked here.
 
 use std::fmt;
 use std::path::Path;
@@ -14,15 +15,15 @@ use super::keys::nearest;
 /// A value as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RawValue {
-    /// true, false.
+    /// A boolean.
     Bool(bool),
     /// A whole number of 64 bits.
     Int(i64),
-    /// A text; all values of properties files.
+    /// A string. Every value in a properties file is one.
     Text(String),
-    /// A list of texts or whole numbers.
+    /// A list of strings or integers.
     List(Vec<String>),
-    /// Anything else TOML has: no key of ours takes it.
+    /// Any other TOML value. No key accepts it.
     Other(String),
 }
 
@@ -41,33 +42,33 @@ impl fmt::Display for RawValue {
 /// A key with its value; keys of sub-tables are joined by dots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawEntry {
-    /// As written.
+    /// The key as written.
     pub key: String,
-    /// As written.
+    /// The value as written.
     pub value: RawValue,
     /// The line of the key.
     pub location: SourceLocation,
-    /// What there is to know of an entry of a properties file, which Java may read too; none in TOML.
+    /// Extra information for an entry of a properties file, which Java may also read. `None` for TOML.
     pub properties: Option<PropertiesEntryInfo>,
 }
 
-/// An entry of a properties file.
+/// Extra information about an entry of a properties file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PropertiesEntryInfo {
-    /// The grammar took a backslash away that its writer most likely meant.
+    /// Whether unescaping dropped a backslash that was probably meant literally.
     pub lost_backslash: bool,
 }
 
 /// One table, or a whole properties file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawTable {
-    /// The line of its head.
+    /// Location of the table header.
     pub location: SourceLocation,
-    /// A later entry of the same key wins.
+    /// The entries in file order. A later entry overrides an earlier one with the same key.
     pub entries: Vec<RawEntry>,
 }
 
-/// `container.toml` by its tables.
+/// The tables of `container.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
     /// `[container]`.
@@ -84,13 +85,13 @@ pub struct Document {
     pub defaults: Option<RawTable>,
     /// `[[broker]]` in their order.
     pub brokers: Vec<RawTable>,
-    /// The broker of the file, if it is a broker's own.
+    /// The broker's entries, if the main file is a standalone broker's `.conf`.
     pub standalone_broker: Option<RawTable>,
 }
 
 const TABLES: [&str; 7] = ["container", "http", "namesrv", "defaults", "broker", "proxy", "controller"];
 
-/// Splits a TOML text into its tables; none when it is not TOML. Problems go to `errors`.
+/// Splits a TOML file into its tables and adds any problems to `errors`. Returns `None` on a syntax error.
 pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Option<Document> {
     let text = match decode(content) {
         Ok(text) => text,
@@ -104,7 +105,7 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
     let source = TomlSource { file, text };
     let (root, parse_errors) = DeTable::parse_recoverable(text);
     if !parse_errors.is_empty() {
-        // What the parser guessed behind a mistake would only give errors that nobody made.
+        // Stop here: checking what the parser recovered after a syntax error would only produce spurious errors.
         errors.0.extend(parse_errors.iter().map(|parse_error| source.syntax(parse_error)));
         return None;
     }

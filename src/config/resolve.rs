@@ -1,5 +1,5 @@
-//! From the entries of several layers to the values of one table: later layers win, `${...}` is filled in, what is
-//! given nowhere gets its default, and everything wrong is reported.
+//! Merging of configuration layers into the values of one table. Later layers override earlier ones, `${...}` is
+//! substituted, unset keys get their defaults, and every problem is reported.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use super::keys::{Default, Key, Section};
 use super::raw::{RawEntry, RawValue};
 use super::values::{Entry, Value, Values};
 
-/// Problems and remarks found while reading.
+/// Errors and warnings collected while loading.
 #[derive(Default)]
 pub struct Diagnostics {
     pub errors: Errors,
     pub warnings: Warnings,
 }
 
-/// The values of `section` from `layers`, weakest first. `computed` gives the value of a key whose default follows from
-/// others; it sees the values of the keys before it. None when a value is missing or wrong; an unknown
-/// key is reported, but does not hide what the known ones say.
+/// Merges `layers`, lowest precedence first, into the values of `section`. `computed` supplies derived defaults and can
+/// read the keys resolved before it. Returns `None` if a value is missing or invalid. An unknown key is reported but
+/// does not stop resolution, so problems with the known keys are still found.
 pub fn resolve<'a>(
     section: Section,
     location: &SourceLocation,
@@ -38,7 +38,7 @@ pub fn resolve<'a>(
         match resolve_entry(key, entry, &substitutions, location, section) {
             Ok((entry, clamped)) => {
                 if let (true, Some(location)) = (clamped, &entry.location) {
-                    const WARNING: &str = "the value is out of bounds and means the nearest one within, as in Java";
+                    const WARNING: &str = "the value is out of range and is clamped to the nearest bound, as in Java";
                     diagnostics.warnings.push(location, key.name, WARNING);
                 }
                 values.entries.insert(key.name, entry);
@@ -58,7 +58,7 @@ pub fn resolve<'a>(
     Some(values)
 }
 
-/// The implemented keys among the entries; the others are reported.
+/// Returns the last entry for each implemented key, and reports the other keys in `diagnostics`.
 fn classify<'a>(
     section: Section,
     layers: impl IntoIterator<Item = &'a RawEntry>,
@@ -68,7 +68,7 @@ fn classify<'a>(
     for entry in layers {
         let name = entry.key.as_str();
         if entry.properties.is_some_and(|properties| properties.lost_backslash) {
-            const WARNING: &str = "the backslash is no part of the value, write \\\\ or /";
+            const WARNING: &str = "the backslash is dropped from the value; write \\\\ or /";
             diagnostics.warnings.push(&entry.location, name, WARNING);
         }
         if let Some(key) = section.key(name) {
@@ -158,13 +158,13 @@ fn resolve_entry(
     Ok((Entry { value, location: Some(entry.location.clone()) }, clamped.is_some()))
 }
 
-/// The default of the table, read like any other text; a test reads them all.
+/// Parses a default from the key table like any other value. Panics if it is invalid; a test parses all defaults.
 pub fn default_value(key: &Key, text: &str) -> Value {
     let value = key.kind.read(&RawValue::Text(text.to_owned()));
     value.unwrap_or_else(|| panic!("the default of {} is not of its kind", key.name))
 }
 
-/// The names that are filled in for `${...}`.
+/// The placeholder names and values for `${...}` substitution.
 struct Substitutions(Vec<(&'static str, String)>);
 
 impl Substitutions {
@@ -173,8 +173,8 @@ impl Substitutions {
             Section::Broker => ["brokerClusterName", "brokerName", "brokerId"].as_slice(),
             _ => &[],
         };
-        // A member of a DLedger group is named by its number, so members of one process do not meet in a directory, and a master
-        // that becomes n0 finds its own.
+        // For a DLedger member, `${brokerId}` is its member number. Members in one process thus get separate
+        // directories, and a master that becomes n0 keeps its directory.
         let is_member = given.get("enableDLegerCommitLog").is_some_and(|entry| equals_keyword(&entry.value, "true"));
         let number = match given.get("dLegerSelfId").map(|entry| &entry.value) {
             Some(RawValue::Text(id)) if is_member => member(id),
@@ -199,7 +199,7 @@ impl Substitutions {
         Substitutions(names.iter().map(value).collect())
     }
 
-    /// None when another name than the known ones stands in `${...}`.
+    /// Substitutes the placeholders in `text`. Returns `None` if one is unknown or unterminated.
     fn expand(&self, text: &str) -> Option<String> {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
@@ -216,8 +216,8 @@ impl Substitutions {
     }
 }
 
-/// The computed default of a key of `[container]`. `namesrvAddr` without environment is left to the caller, who knows
-/// whether there is a NameServer inside.
+/// Returns the computed default of a `[container]` key. `namesrvAddr` is left to the caller, which knows whether there
+/// is an embedded NameServer.
 pub fn container_default(key: &str, host_env: &HostEnv) -> Option<Value> {
     match key {
         "serverWorkerThreads" => {
@@ -238,7 +238,7 @@ pub fn namesrv_default(key: &str, container: &Values, host_env: &HostEnv) -> Opt
     }
 }
 
-/// The computed default of a key of a broker, from those before it in the table.
+/// Returns the computed default of a broker key, which may depend on earlier keys in the key table.
 pub fn broker_default(key: &str, broker: &Values, host_env: &HostEnv) -> Option<Value> {
     match key {
         "dLegerGroup" => Some(Value::Text(broker.text("brokerName").to_owned())),

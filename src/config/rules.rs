@@ -1,4 +1,4 @@
-//! Rules between keys: role and id, replicas, ports and directories that nobody else may have.
+//! Validation rules that involve several keys: role and id, replica counts, and exclusive use of ports and directories.
 
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
@@ -7,7 +7,7 @@ use super::checked::{Broker, Config, Container, Peer, member};
 use super::error::{Error, Errors, PathCollision, SourceLocation, Warnings};
 use super::values::Values;
 
-/// What one broker's values must fulfil among themselves.
+/// Checks that one broker's values are consistent with each other.
 pub fn check_broker(values: &Values, errors: &mut Errors) {
     if values.bool("enableControllerMode") {
         check_controller_mode(values, errors);
@@ -27,10 +27,10 @@ fn check_controller_mode(values: &Values, errors: &mut Errors) {
         errors.push(Error::Contradiction { place: values.location("enableControllerMode"), what: message.into() })
     };
     if values.bool("enableDLegerCommitLog") {
-        report("enableControllerMode with enableDLegerCommitLog: either a Controller elects, or the group itself");
+        report("enableControllerMode and enableDLegerCommitLog cannot be combined: choose one way to elect the master");
     }
     if values.list("controllerAddr").is_empty() {
-        report("enableControllerMode without controllerAddr: where are the Controllers?");
+        report("enableControllerMode without controllerAddr: set it to the addresses of the Controllers");
     }
 }
 
@@ -65,7 +65,7 @@ fn check_replicas(values: &Values, errors: &mut Errors) {
     }
 }
 
-/// Most members of one DLedger group; each heartbeat and each byte goes to all of them.
+/// Maximum size of a DLedger group. It is limited because every heartbeat and all log data go to every member.
 const MEMBERS_MAX: usize = 15;
 
 fn check_dledger(values: &Values, errors: &mut Errors) {
@@ -95,9 +95,10 @@ fn check_dledger(values: &Values, errors: &mut Errors) {
     }
     let is_peer = |id: &str| member(id).is_some_and(|number| peers.iter().any(|peer| peer.member == number));
     match values.text("dLegerSelfId") {
-        "" => {
-            report("dLegerSelfId", "enableDLegerCommitLog without dLegerSelfId: which of dLegerPeers is this?".into())
-        }
+        "" => report(
+            "dLegerSelfId",
+            "enableDLegerCommitLog without dLegerSelfId: set it to this broker's id in dLegerPeers".into(),
+        ),
         self_id if !is_peer(self_id) => {
             report("dLegerSelfId", format!("dLegerSelfId = {self_id} is not among dLegerPeers"))
         }
@@ -114,19 +115,20 @@ fn check_dledger(values: &Values, errors: &mut Errors) {
     }
     let is_learner = |peer: &Peer| learners.iter().any(|id| member(id) == Some(peer.member));
     if peers.iter().all(is_learner) {
-        report("raft.learners", "raft.learners has all of dLegerPeers: nobody can lead".into());
+        report("raft.learners", "raft.learners lists all of dLegerPeers, so no member can become leader".into());
     }
     let heartbeat: u64 = values.number("raft.heartbeat_millis");
     let shortest = values.list("raft.election_timeout_millis").first().and_then(|text| text.parse::<u64>().ok());
     if shortest.is_some_and(|shortest| shortest < 2 * heartbeat) {
         let message = format!(
-            "raft.election_timeout_millis begins below two heartbeats of {heartbeat} ms: one lost letter would end a leader"
+            "raft.election_timeout_millis starts below two heartbeat intervals of {heartbeat} ms: one lost \
+             heartbeat would trigger an election"
         );
         report("raft.election_timeout_millis", message);
     }
 }
 
-/// What one broker is asked for and cannot do well.
+/// Warns about broker settings that are ignored or will not work as intended.
 pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
     if values.bool("enableControllerMode") {
         for key in ["enableSlaveActingMaster", "haMasterAddress"].into_iter().filter(|key| values.is_set(key)) {
@@ -151,8 +153,8 @@ pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
     }
     let is_single_replica = values.number::<u64>("totalReplicas") == 1 && !values.bool("enableDLegerCommitLog");
     if values.bool(KEY) && is_single_replica && !values.bool("skipPreOnline") {
-        const WARNING: &str = "protects nothing with totalReplicas = 1: a broker that comes back takes nothing over from the \
-                              others; count all copies there";
+        const WARNING: &str = "gives no protection with totalReplicas = 1: a restarted broker does not catch up with the others; set \
+             totalReplicas to the size of the group";
         warnings.push(&values.location(KEY), KEY, WARNING);
     }
 }
@@ -179,16 +181,18 @@ fn check_addresses(values: &Values, errors: &mut Errors) {
         if let Ok(ip) = values.host(key)
             && ip.is_unspecified()
         {
-            let message =
-                format!("{key} = {ip}: others cannot connect to it; where to listen is bindAddress of [container]");
+            let message = format!(
+                "{key} = {ip}: clients and slaves cannot connect to this address; to choose where to listen, set \
+                 bindAddress in [container]"
+            );
             errors.push(Error::Contradiction { place: values.location(key), what: message });
         }
     }
 }
 
-/// A port that listens on loopback only is of no use under an address elsewhere.
+/// Warns about brokers that advertise a non-loopback address while the container listens only on loopback.
 pub fn warn_unreachable(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
-    const WARNING: &str = "clients elsewhere are told this address, but bindAddress of [container] is loopback";
+    const WARNING: &str = "this address is advertised to remote clients, but bindAddress of [container] is loopback";
     for broker in brokers {
         let is_local = broker.values.host("brokerIP1").map_or_else(|name| name == "localhost", |ip| ip.is_loopback());
         if container.bind.is_loopback() && !is_local {
@@ -197,7 +201,7 @@ pub fn warn_unreachable(container: &Container, brokers: &[Broker], warnings: &mu
     }
 }
 
-/// The commit log may be anywhere but where the broker keeps something else.
+/// Checks that the commit log directory is a single path that does not overlap the broker's other store files.
 fn check_store_paths(values: &Values, errors: &mut Errors) {
     let root = values.path("storePathRootDir");
     let log = values.path("storePathCommitLog");
@@ -225,7 +229,7 @@ fn check_store_paths(values: &Values, errors: &mut Errors) {
     }
 }
 
-/// Whether `new` can run beside the container's own ports and the brokers that are there: identity, ports, directories.
+/// Checks `new` for conflicts of identity, port or directory with the container's own ports and with `others`.
 pub fn check_neighbours<'a>(
     config: &Config,
     others: impl IntoIterator<Item = &'a Broker>,
@@ -241,7 +245,7 @@ pub fn check_neighbours<'a>(
                 identity: new.identity.to_string(),
                 first: other.values.location("brokerName"),
             });
-            // Their ports and directories are most likely equal too; one error says enough.
+            // Their ports and directories most likely collide too; one error is enough.
             continue;
         }
         if (&other.identity.name, other.identity.id) == (&new.identity.name, new.identity.id) {
@@ -260,7 +264,8 @@ pub fn check_neighbours<'a>(
     }
 }
 
-/// The brokers of one name are one DLedger group or none, and a DLedger group has one name.
+/// Checks that brokers with the same name agree on their DLedger group and on Controller mode, and that a DLedger group
+/// has only one broker name.
 fn check_group_consistency(other: &Broker, new: &Broker, errors: &mut Errors) {
     let name = |broker: &Broker| (broker.identity.cluster.clone(), broker.identity.name.clone());
     let group = |broker: &Broker| broker.dledger.as_ref().map(|member| member.group.clone());
@@ -279,12 +284,12 @@ fn check_group_consistency(other: &Broker, new: &Broker, errors: &mut Errors) {
         errors.push(Error::Contradiction { place: new.values.location("brokerName"), what: message });
     }
     if let (true, Some(group)) = (name(other) != name(new) && new_group == other_group, new_group) {
-        let message = format!("dLegerGroup = {group} is that of brokerName = {} too", other.identity.name);
+        let message = format!("dLegerGroup = {group} is already used by brokerName = {}", other.identity.name);
         errors.push(Error::Contradiction { place: new.values.location("dLegerGroup"), what: message });
     }
 }
 
-/// The ports of the process itself must differ too.
+/// Checks that the ports of the container, NameServer, Controller, HTTP endpoint and Proxy do not collide.
 pub fn check_process_ports(config: &Config, errors: &mut Errors) {
     let mut ports = Vec::new();
     for claim in process_ports(config) {
@@ -293,7 +298,7 @@ pub fn check_process_ports(config: &Config, errors: &mut Errors) {
     }
 }
 
-/// Somebody listens on a port.
+/// A port on which a component will listen.
 struct PortClaim {
     ip: IpAddr,
     port: u16,
@@ -408,8 +413,7 @@ fn check_directories(current_dir: &Path, other: &Broker, new: &Broker, errors: &
     }
 }
 
-/// `path` without `.` and with `..` taken back, by text alone: symbolic links are not followed, because the
-/// directories need not exist yet.
+/// Removes `.` and resolves `..` lexically. Symbolic links are not followed, because the directories may not exist yet.
 pub(super) fn normalize(path: &Path) -> PathBuf {
     let mut out = PathBuf::new();
     for component in path.components() {

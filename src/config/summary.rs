@@ -1,10 +1,10 @@
-//! What `mqcontainer check` shows of a configuration that is right.
+//! The summary that `mqcontainer check` prints for a valid configuration.
 
 use std::fmt::Write;
 
 use super::checked::{Broker, Config, FlushDiskType};
 
-/// The processes' ports line by line and the brokers as a table.
+/// Formats the process's ports, one component per line, followed by a table of the brokers.
 #[must_use]
 pub fn summary(config: &Config) -> String {
     let container = &config.container;
@@ -76,7 +76,7 @@ fn row(broker: &Broker) -> [String; 8] {
     ]
 }
 
-/// Columns as wide as their widest cell.
+/// Appends a table in which each column is as wide as its widest cell.
 fn write_columns<const N: usize>(out: &mut String, rows: &[[String; N]]) {
     let widths: [usize; N] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));

@@ -1,6 +1,6 @@
 //! Sizes and times with units. A plain number keeps the meaning it has for that key in Java.
 
-/// What a plain number of a time key counts.
+/// The unit of a time value that has no suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeUnit {
     /// Milliseconds.
@@ -12,7 +12,7 @@ pub enum TimeUnit {
 }
 
 impl TimeUnit {
-    /// Milliseconds in one.
+    /// Returns the number of milliseconds in one unit.
     #[must_use]
     pub fn millis(self) -> i64 {
         match self {
@@ -22,7 +22,7 @@ impl TimeUnit {
         }
     }
 
-    /// The unit as it is written behind a number.
+    /// Returns the suffix that denotes this unit.
     #[must_use]
     pub fn suffix(self) -> &'static str {
         match self {
@@ -46,7 +46,8 @@ const SIZE_UNITS: [(&str, i64); 8] = [
 
 const TIME_UNITS: [(&str, i64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
-/// Bytes of "1GiB", "64 KiB", "4096". None when it is no size or does not fit in 63 bits.
+/// Parses a size such as "1GiB", "64 KiB" or "4096" into bytes. Returns `None` if it is invalid or does not fit in 63
+/// bits.
 #[must_use]
 pub fn parse_bytes(text: &str) -> Option<i64> {
     let (number, unit) = split_number_and_unit(text)?;
@@ -54,8 +55,8 @@ pub fn parse_bytes(text: &str) -> Option<i64> {
     number.checked_mul(factor)
 }
 
-/// The number of `unit`s in "72h", "200ms", "3d"; a plain number counts `unit`s already.
-/// None when it is no time, or no whole number of `unit`s ("90s" of a key in hours).
+/// Parses a time such as "72h", "200ms" or "3d" into `unit`s. A plain number is already in `unit`s. Returns `None` if
+/// the text is invalid or not a whole number of `unit`s, such as "90s" for a key in hours.
 #[must_use]
 pub fn parse_time(text: &str, unit: TimeUnit) -> Option<i64> {
     let (number, suffix) = split_number_and_unit(text)?;
@@ -66,7 +67,8 @@ pub fn parse_time(text: &str, unit: TimeUnit) -> Option<i64> {
     (millis % unit.millis() == 0).then(|| millis / unit.millis())
 }
 
-/// Milliseconds of one delay level such as "30s" or "2h" (Java: `DelayOffsetManager`'s words s, m, h, d).
+/// Parses a delay level such as "30s" or "2h" into milliseconds. The suffixes are s, m, h and d (Java:
+/// `DelayOffsetManager`).
 #[must_use]
 pub fn parse_delay(text: &str) -> Option<i64> {
     let (number, suffix) = split_number_and_unit(text)?;
@@ -75,7 +77,7 @@ pub fn parse_delay(text: &str) -> Option<i64> {
     number.checked_mul(factor).filter(|millis| *millis >= 0)
 }
 
-/// A size in the largest unit that divides it.
+/// Formats a size in the largest binary unit that divides it evenly.
 #[must_use]
 pub fn show_bytes(bytes: i64) -> String {
     let unit = SIZE_UNITS[1..5].iter().rev().find(|(_, factor)| bytes != 0 && bytes % factor == 0);

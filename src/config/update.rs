@@ -1,9 +1,10 @@
-//! Changes at run time: UPDATE_BROKER_CONFIG (25) and UPDATE_NAMESRV_CONFIG (318).
+//! Configuration changes at run time: UPDATE_BROKER_CONFIG (25) and UPDATE_NAMESRV_CONFIG (318).
 //!
-//! Java takes any key it has a setter for, although most are read only at start, and rewrites the whole file. Here a
-//! request is refused as a whole unless every key in it takes effect at once. A key that a broker has from its `.conf`, or from
-//! no file, is written back there, line by line. A key given in `container.toml` holds until the process ends: that file is the
-//! operator's, and a second, hidden one beside it would overrule what stands in it.
+//! Java accepts any key that has a setter, although most are read only at startup, and rewrites the whole file.
+//! mqcontainer rejects the whole request unless every key in it takes effect immediately. If a broker's key comes from
+//! its `.conf` file or is unset, the change is written to that file, and other lines are preserved. A change to a key
+//! set in `container.toml` lasts until the process exits: that file belongs to the operator, and a hidden second file
+//! would silently override it.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,8 @@ use super::raw::RawEntry;
 use super::rules::check_broker;
 use super::values::{Entry, Values};
 
-/// Keys that no table lets be changed (Java: `AdminBrokerProcessor.initConfigBlackList` and its like).
+/// Keys that can never be changed at run time (Java: `AdminBrokerProcessor.initConfigBlackList` and its counterparts in
+/// the other servers).
 const ALWAYS_BLACKLISTED: [&str; 6] =
     ["configBlackList", "brokerConfigPath", "brokerConfigPaths", "rocketmqHome", "configStorePath", "kvConfigPath"];
 
@@ -23,19 +25,19 @@ const ALWAYS_BLACKLISTED: [&str; 6] =
 pub struct Change {
     /// The key.
     pub key: &'static str,
-    /// Its value before.
+    /// The old value.
     pub from: String,
-    /// Its value now.
+    /// The new value.
     pub to: String,
-    /// The `.conf` it belongs into; none when the change holds only until the process ends.
+    /// The `.conf` file to write the change to, or `None` if the change lasts only until the process exits.
     pub file: Option<PathBuf>,
 }
 
 impl Broker {
-    /// This broker with the properties of `text` changed, and what really changed.
+    /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
     /// # Errors
-    /// Everything wrong with the request; then nothing changes.
+    /// Returns every problem with the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Broker, Vec<Change>), Errors> {
         let (values, changes) = update(&self.values, text, self.origin.as_deref())?;
         let mut errors = Errors::default();
@@ -51,10 +53,10 @@ impl Broker {
 }
 
 impl Container {
-    /// The container with the properties of `text` changed, and what really changed.
+    /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
     /// # Errors
-    /// Everything wrong with the request; then nothing changes.
+    /// Returns every problem with the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Container, Vec<Change>), Errors> {
         let (values, changes) = update(&self.values, text, None)?;
         Ok((Container::from_values(values), changes))
@@ -62,10 +64,10 @@ impl Container {
 }
 
 impl Controller {
-    /// The Controller with the properties of `text` changed, and what really changed.
+    /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
     /// # Errors
-    /// Everything wrong with the request; then nothing changes.
+    /// Returns every problem with the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Controller, Vec<Change>), Errors> {
         let (values, mut changes) = update(&self.values, text, None)?;
         changes.iter_mut().for_each(|change| change.file.clone_from(&self.changes_file));
@@ -74,17 +76,17 @@ impl Controller {
 }
 
 impl Namesrv {
-    /// The NameServer with the properties of `text` changed, and what really changed.
+    /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
     /// # Errors
-    /// Everything wrong with the request; then nothing changes.
+    /// Returns every problem with the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Namesrv, Vec<Change>), Errors> {
         let (values, changes) = update(&self.values, text, None)?;
         Ok((Namesrv::from_values(values), changes))
     }
 }
 
-/// The text of the `.conf` at `file` with those of `changes` that belong into it.
+/// Returns `text`, the contents of the `.conf` at `file`, with the changes for that file applied.
 #[must_use]
 pub fn rewrite(text: &str, file: &Path, changes: &[Change]) -> String {
     changes
@@ -117,7 +119,7 @@ fn update(values: &Values, text: &str, origin: Option<&Path>) -> Result<(Values,
     errors.into_result(Some((new, changes)))
 }
 
-/// None when the key has that value already.
+/// Validates one requested change. Returns `None` if the key already has that value.
 fn change(values: &Values, request: &RawEntry, origin: Option<&Path>) -> Result<Option<(Change, Entry)>, Error> {
     let section = values.section;
     let name = request.key.as_str();
@@ -157,7 +159,8 @@ fn change(values: &Values, request: &RawEntry, origin: Option<&Path>) -> Result<
         });
     }
     let set_at = old.and_then(|old| old.location.clone());
-    // What container.toml says stays container.toml's; a line in the .conf would be overruled by it or surprise it.
+    // A key set in container.toml is not written to the .conf file, where it would either be overridden by
+    // container.toml or unexpectedly override it.
     let is_set_in_origin = |origin: &&Path| set_at.as_ref().is_none_or(|location| *location.file == **origin);
     let change = Change {
         key: key.name,

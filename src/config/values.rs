@@ -25,7 +25,7 @@ pub enum Value {
     Ip(IpAddr),
     /// [`Kind::Endpoint`].
     Endpoint(SocketAddr),
-    /// [`Kind::Addresses`] and [`Kind::List`], with the separator of the one-text form.
+    /// [`Kind::Addresses`] and [`Kind::List`], with the separator used when the list is written as one string.
     List(Vec<String>, char),
     /// [`Kind::HoursOfDay`].
     Hours(Vec<u8>),
@@ -34,7 +34,7 @@ pub enum Value {
 }
 
 impl fmt::Display for Value {
-    /// As it stands in a Java properties file.
+    /// Formats the value as in a Java properties file.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Value::Bool(value) => value.fmt(f),
@@ -57,34 +57,34 @@ impl fmt::Display for Value {
 pub struct Entry {
     /// The value.
     pub value: Value,
-    /// Where it stands; none for defaults.
+    /// Location of the setting, or `None` for a default.
     pub location: Option<SourceLocation>,
 }
 
-/// The values of one table. Every key of the section is in it, but for computed ones that came to nothing.
+/// The values of one table. It contains every key of the section, except computed keys that have no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Values {
-    /// Which table.
+    /// The section to which the values belong.
     pub section: Section,
-    /// Where the table begins.
+    /// Location of the table header.
     pub location: SourceLocation,
-    /// By key.
+    /// The values by key name.
     pub entries: BTreeMap<&'static str, Entry>,
 }
 
 impl Values {
-    /// All as text, as GET_BROKER_CONFIG shows them.
+    /// Returns all values as text, as GET_BROKER_CONFIG shows them.
     pub fn effective(&self) -> BTreeMap<String, String> {
         self.entries.iter().map(|(key, entry)| ((*key).to_owned(), entry.value.to_string())).collect()
     }
 
-    /// Where `key` stands, or else where the table begins.
+    /// Returns the location of `key`, or that of the table if the key is not set.
     pub fn location(&self, key: &str) -> SourceLocation {
         let entry = self.entries.get(key).and_then(|entry| entry.location.as_ref());
         entry.unwrap_or(&self.location).clone()
     }
 
-    /// Whether `key` is given anywhere, not only a default.
+    /// Returns whether `key` is set explicitly rather than by default.
     pub fn is_set(&self, key: &str) -> bool {
         let entry = self.entries.get(key);
         entry.is_some_and(|entry| entry.location.is_some())
@@ -97,7 +97,7 @@ impl Values {
         }
     }
 
-    /// A number, size or time in the unit of its key; the bounds of the key fit in `T`.
+    /// Returns a number, size or time in the unit of its key. The key's bounds must fit in `T`.
     pub fn number<T: TryFrom<i64>>(&self, key: &str) -> T {
         match self.value(key) {
             value @ Value::Int(number) => T::try_from(*number).unwrap_or_else(|_| self.panic_wrong_kind(key, value)),
@@ -138,7 +138,7 @@ impl Values {
         }
     }
 
-    /// The address of a [`Kind::Host`], or the name that stands for it.
+    /// Returns the IP address of a [`Kind::Host`] key, or `Err` with its host name.
     pub fn host(&self, key: &str) -> Result<IpAddr, &str> {
         match self.value(key) {
             Value::Ip(value) => Ok(*value),
@@ -182,7 +182,8 @@ impl Values {
         }
     }
 
-    /// The table of keys and the code that reads it disagree; a test reads every key at its bounds.
+    /// Panics because the key table and the code that reads it disagree. A test guards against this by reading every
+    /// key at its bounds.
     fn panic_wrong_kind(&self, key: &str, value: &Value) -> ! {
         panic!("{key} of {} is {value:?}", self.section.title());
     }

@@ -1,14 +1,15 @@
-//! Requests to the container itself, on its own two ports (Java: `BrokerContainerProcessor`).
+//! Admin requests to the container itself, on its own two ports (Java: `BrokerContainerProcessor`).
 //!
 //! ```text
-//! 902 ADD_BROKER     --task--> read .conf on the pool -> supervisor.add -----> answered when the broker serves
-//! 903 REMOVE_BROKER  --task--> supervisor.remove ----------------------------> answered when its lock is given back
-//! 25 UPDATE          --task--> configuration in force, registrar
-//! 26 GET             --at once, from the configuration in force
-//! anything else      --code 3
+//! 902 ADD_BROKER     task: read .conf on the I/O pool, supervisor.add --> response when the broker is serving
+//! 903 REMOVE_BROKER  task: supervisor.remove ---------------------------> response when its store lock is released
+//! 25 UPDATE          task: update the current configuration and the registrar
+//! 26 GET             immediate response from the current configuration
+//! anything else      response code 3 (not supported)
 //! ```
 //!
-//! Unlike Java's single admin thread, a recovery that takes minutes keeps nobody else waiting.
+//! Java uses a single admin thread. Here each change has its own task, so a recovery that takes minutes does not block
+//! other requests.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,13 +31,13 @@ use super::supervisor::Supervisor;
 use super::supervisor::display_name;
 use crate::cluster::registration::Registrar;
 
-/// Changes under way at once.
+/// Maximum number of add, remove and update requests in progress at once.
 const CHANGES_MAX: usize = 64;
 
-/// Files that are read for additions at once.
+/// Maximum number of configuration files that are read concurrently.
 const READS_MAX: usize = 4;
 
-/// What operators change.
+/// The kind of change that an admin request makes.
 #[derive(Clone, Copy)]
 enum Change {
     Add,
@@ -44,7 +45,7 @@ enum Change {
     Update,
 }
 
-/// The service of the container's ports. Cloning is cheap; clones are the same.
+/// Handles requests on the container's ports. Clones are cheap and share their state.
 #[derive(Clone)]
 pub(super) struct AdminService {
     shared: Arc<AdminState>,
@@ -62,7 +63,7 @@ struct AdminState {
     current: Mutex<CurrentConfig>,
 }
 
-/// `[container]` as it is now; changes last until the process ends.
+/// The current `[container]` settings. Updates are not persisted and last until the process exits.
 struct CurrentConfig {
     container: config::Container,
     version: DataVersion,
@@ -136,15 +137,15 @@ impl AdminState {
         let header = AddBrokerRequest::decode(&command.ext).map_err(|error| Error::Header(error.to_string()))?;
         let path = header.config_path.map(str::trim).filter(|path| !path.is_empty()).ok_or(Error::NoConfigPath)?;
         let broker = self.read_broker_config(PathBuf::from(path)).await?;
-        let (title, store) = (display_name::display_name(&broker), broker.store.root.clone());
+        let (name, store) = (display_name::display_name(&broker), broker.store.root.clone());
         let identity = self.supervisor.add(broker).await?;
         let restart_note =
             self.config_at_next_start().await.describe_add_persistence(&identity, Path::new(path), &store);
-        tracing::warn!(broker = title, config_path = path, "broker added: {restart_note}");
-        Ok(success_with_remark(format!("{title} added: {restart_note}")))
+        tracing::warn!(broker = name, config_path = path, "broker added: {restart_note}");
+        Ok(success_with_remark(format!("{name} added: {restart_note}")))
     }
 
-    /// The broker a `.conf` describes; files are read on the pool.
+    /// Reads a broker's configuration from a `.conf` file on the I/O pool.
     async fn read_broker_config(&self, path: PathBuf) -> Result<config::Broker, Error> {
         let (config, outside) = (Arc::clone(&self.config), Arc::clone(&self.outside));
         let config_path = path.clone();
@@ -179,7 +180,8 @@ impl AdminState {
         Ok(success_with_remark(format!("{} removed: {restart_note}", removed.display_name())))
     }
 
-    /// The configuration as its file has it now: an operator may have changed that since the process began.
+    /// Re-reads the configuration file, which an operator may have edited since startup. Falls back to the startup
+    /// configuration if that fails.
     async fn config_at_next_start(&self) -> Arc<Config> {
         let (config, outside) = (Arc::clone(&self.config), Arc::clone(&self.outside));
         let read = self.share.run(move || config.reload(&outside)).await;
@@ -194,7 +196,7 @@ impl AdminState {
         response
     }
 
-    /// Changes `[container]` until the process ends; all of the request or nothing.
+    /// Updates `[container]` until the process exits. Either all keys of the request are applied or none.
     async fn update(&self, command: &Command) -> Result<Command, Error> {
         let body = command.body.to_bytes();
         let text = std::str::from_utf8(&body).map_err(|_| Error::NotProperties)?;
@@ -230,7 +232,7 @@ impl CurrentConfig {
     }
 }
 
-/// One of the places for changes, given back when dropped.
+/// One of the `CHANGES_MAX` permits for a change in progress. It is released on drop.
 struct ChangePermit(Arc<AdminState>);
 
 impl ChangePermit {
@@ -251,7 +253,7 @@ fn success() -> Command {
     Command { code: response::SUCCESS, ..Command::default() }
 }
 
-/// Done, and this is worth knowing; `mqadmin` itself shows no remark of a success.
+/// Builds a success response with a remark. `mqadmin` does not display the remark of a successful response.
 fn success_with_remark(remark: String) -> Command {
     Command { remark: Some(remark), ..success() }
 }

@@ -1,4 +1,4 @@
-//! A container within another program: what the root of the crate offers of it.
+//! API for embedding a container in another program. The crate root re-exports it.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,64 +10,66 @@ use crate::config::{Config, Errors, HostEnv, Warning, Warnings};
 use super::process::fd_budget;
 use super::{BrokerStatus, Container, NameServer, StartError, State, environment, outside};
 
-/// How often [`Container::ready`] looks.
+/// Interval at which [`Container::ready`] checks the brokers.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A configuration that can be started.
+/// A validated configuration from which a container can be started.
 pub struct Configuration {
     pub(crate) config: Config,
     pub(crate) warnings: Warnings,
 }
 
 impl Configuration {
-    /// Reads a `container.toml`, or the properties of a Java container, broker or NameServer, and the files that it names.
+    /// Reads a `container.toml`, or the properties file of a Java container, broker or NameServer, and the files that
+    /// it refers to.
     ///
     /// # Errors
-    /// Every problem found, with file and line.
+    /// Returns every problem found, with file and line.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Configuration, Errors> {
         let (path, outside) = (path.as_ref(), outside());
         let content = (outside.read)(path).map_err(|error| Errors::unreadable(path, &error))?;
         Configuration::read(path, &content, &outside)
     }
 
-    /// The same from a text in TOML.
+    /// Parses a configuration from text in the format of `container.toml`.
     ///
     /// # Errors
-    /// Every problem found, with its line.
+    /// Returns every problem found, with its line.
     pub fn from_text(text: &str) -> Result<Configuration, Errors> {
         Configuration::read(Path::new("container.toml"), text.as_bytes(), &outside())
     }
 
-    /// The `content` of `path`, which is to run.
+    /// Parses `content`, which was read from `path`, and adds the warnings that apply to running it.
     pub(crate) fn read(path: &Path, content: &[u8], outside: &HostEnv) -> Result<Configuration, Errors> {
         let (config, mut warnings) = Config::load(path, content, outside)?;
         config.warn_unregistered(&mut warnings);
         Ok(Configuration { config, warnings })
     }
 
-    /// What will run, but perhaps not as it was meant.
+    /// Returns warnings about settings that are accepted but may not do what was intended.
     pub fn warnings(&self) -> impl Iterator<Item = &Warning> {
         self.warnings.0.iter()
     }
 }
 
-/// Where a container listens, with the real ports. A broker's address is in its [`BrokerStatus`].
+/// The addresses on which a container listens, with the ports actually bound. A broker's address is in its
+/// [`BrokerStatus`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Addresses {
-    /// The NameServer inside.
+    /// The embedded NameServer.
     pub name_server: Option<SocketAddr>,
-    /// The Controller inside.
+    /// The embedded Controller.
     pub controller: Option<SocketAddr>,
-    /// `/metrics`, `/readyz`, `/livez` and `/brokers`.
+    /// The HTTP endpoint, which serves `/metrics`, `/readyz`, `/livez` and `/brokers`.
     pub http: Option<SocketAddr>,
-    /// The container's own port, where brokers are added and removed.
+    /// The container's admin port, which accepts requests to add and remove brokers.
     pub container: Option<SocketAddr>,
-    /// The Proxy's port for gRPC.
+    /// The Proxy's gRPC port.
     pub grpc: Option<SocketAddr>,
 }
 
-/// Brokers that did not start; they are tried again while the container runs.
+/// Error that lists the brokers that failed to start. The container keeps retrying them while it runs.
 #[derive(Debug)]
 pub struct NotReady(Vec<String>);
 
@@ -80,13 +82,15 @@ impl fmt::Display for NotReady {
 impl std::error::Error for NotReady {}
 
 impl Container {
-    /// Starts everything on the tokio runtime of the caller, with threads for the disk of its own; the brokers go on starting when it returns.
-    /// Raises the number of files that this process may open as far as it is allowed to.
+    /// Starts the container on the caller's tokio runtime, with its own threads for disk I/O. The brokers may still be
+    /// starting when this returns. Raises the process's open file limit as far as permitted.
     ///
-    /// Appends are made on the runtime's threads, and unlike the program it keeps none of them in reserve: a disk that hangs may hold up all its tasks.
+    /// Appends run on the runtime's worker threads. Unlike the `mqcontainer` binary, an embedded container keeps no
+    /// spare worker, so a hung disk may block all tasks of the runtime.
     ///
     /// # Errors
-    /// [`StartError`] when the container itself cannot run; nothing of it is left then. A broker that fails is no error.
+    /// Returns [`StartError`] if the container itself cannot run; everything already started is then stopped. The
+    /// failure of a broker is not an error.
     pub async fn launch(configuration: Configuration) -> Result<Container, StartError> {
         let config = configuration.config;
         fd_budget::raise_limit(config.brokers.len(), config.container.limits.connections);
@@ -94,10 +98,10 @@ impl Container {
         Container::start(config, outside(), &env).await
     }
 
-    /// Waits until every broker serves clients and has what the broker has that it copies.
+    /// Waits until every broker serves clients and every replica has caught up with its master or leader.
     ///
     /// # Errors
-    /// [`NotReady`] as soon as a broker has failed, with its reason.
+    /// Returns [`NotReady`] with the reason as soon as a broker has failed.
     pub async fn ready(&self) -> Result<(), NotReady> {
         loop {
             let (now, brokers) = (self.supervisor.now(), self.brokers());
@@ -114,13 +118,13 @@ impl Container {
         }
     }
 
-    /// Every broker with what it is doing.
+    /// Returns the current status of every broker.
     #[must_use]
     pub fn brokers(&self) -> Vec<BrokerStatus> {
         self.supervisor.brokers()
     }
 
-    /// Where it listens.
+    /// Returns the addresses on which the container listens.
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         Addresses {

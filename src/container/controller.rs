@@ -1,4 +1,4 @@
-//! The Controller inside: its port, and what pages and metrics show of it.
+//! The embedded Controller: its port, its status on the HTTP endpoint and its metrics.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::protocol::requests::Port;
 use crate::raft::Role;
 use crate::remoting;
 
-/// Owner of its port.
+/// Owner name of the Controller's port, used in logs and metrics.
 pub(super) const OWNER: &str = "controller";
 
 /// The Controller of this process.
@@ -39,7 +39,8 @@ impl Controller {
         metrics: &ProcessMetrics,
     ) -> Result<(Controller, OpenPort), StartError> {
         let address = SocketAddr::new(config.bind, config.port());
-        // A Java Controller that still runs holds nothing but its port, and its log must not be taken over yet.
+        // Check first that the port is free. A running Java Controller holds no file lock, so its port is the only sign
+        // that its log must not be taken over yet.
         let bind_error = |source| dispatch::Error::Bind { owner: OWNER.into(), address, source };
         drop(remoting::bind(address, remoting::BACKLOG).map_err(bind_error)?);
         let handle = controller::start(config, env, dispatch.transport()).await?;
@@ -53,21 +54,23 @@ impl Controller {
         Ok((Controller { handle, config: Arc::new(config.clone()) }, port))
     }
 
-    /// Whether it is of use to brokers, and its line of /readyz.
+    /// Returns whether the Controller can serve brokers, and its line for `/readyz`.
     pub(super) fn readiness(&self) -> (bool, String) {
-        let (config, Status { raft, is_catching_up: catches_up, disk_error: disk_trouble, .. }) =
-            (&self.config, self.handle.status());
-        let state = match (raft.leader, disk_trouble) {
-            _ if !self.handle.is_running() => Err("does not run, see the log".to_owned()),
+        let (config, Status { raft, is_catching_up, disk_error, .. }) = (&self.config, self.handle.status());
+        let state = match (raft.leader, disk_error) {
+            _ if !self.handle.is_running() => Err("is not running, see the log".to_owned()),
             (_, Some(reason)) => Err(format!("cannot write {reason}")),
             (None, _) if raft.needs_all_voters => {
-                Err("has no leader: one has lost its file, so all of them must run".to_owned())
+                Err("has no leader: a member has lost its file, so all members must be running".to_owned())
             }
-            (None, _) if catches_up => {
-                Err("has no leader: it began without a file, and needs the others for up to ten seconds".to_owned())
+            (None, _) if is_catching_up => {
+                Err("has no leader: it started without a file, and needs the other members for up to ten seconds"
+                    .to_owned())
             }
-            (None, _) => Err("has no leader: a majority of them must run and reach each other".to_owned()),
-            (Some(_), _) if catches_up => Err("copies what its leader has".to_owned()),
+            (None, _) => {
+                Err("has no leader: a majority of the members must be running and reach each other".to_owned())
+            }
+            (Some(_), _) if is_catching_up => Err("is catching up with its leader".to_owned()),
             (Some(leader), _) if leader.0 == config.me => Ok(format!("leads in term {}", raft.term)),
             (Some(leader), _) => Ok(format!(
                 "follows {} at {} in term {}",
@@ -80,7 +83,7 @@ impl Controller {
         (state.is_ok(), format!("Controller {} {description}", config.display_name()))
     }
 
-    /// Its part of /brokers.
+    /// Returns the `controller` object of `/brokers`.
     pub(super) fn json(&self) -> Value {
         let (config, Status { raft, groups, .. }) = (&self.config, self.handle.status());
         let group_json = |group: &GroupStatus| {
@@ -106,7 +109,7 @@ impl Controller {
         })
     }
 
-    /// Its series as of now, except those of requests.
+    /// Returns a snapshot of the Controller's metrics. Request metrics are recorded separately, by `request_recorder`.
     pub(super) fn metrics_source(&self) -> Source {
         let (config, status) = (Arc::clone(&self.config), self.handle.status());
         let id = config.id_of(config.me);
@@ -125,7 +128,7 @@ impl Controller {
     }
 }
 
-/// Records each answered request in the long-lived recorder.
+/// Returns a callback that records each completed request in the process-wide recorder.
 fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> impl Fn(Rpc, Duration) + use<> {
     let shared = |value: &str| SharedString::from_shared(value.into());
     let base_labels = [config.address_of(config.me), &config.group, &config.id_of(config.me)].map(shared);
@@ -136,7 +139,7 @@ fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> imp
         let name = shared(&format!("CONTROLLER_{}", rpc.request_name().trim_start_matches("CONTROLLER_")));
         let labels = [&base_labels[..], &[name]].concat();
         metrics.histogram(&series::CONTROLLER_REQUEST_LATENCY, &labels).record(took.as_micros() as f64);
-        // As in Java, a refusal with one of the Controller's own codes counts as handled.
+        // As in Java, a rejection with a Controller-specific response code counts as a success.
         let has_failed = matches!(rpc.response, response::SYSTEM_ERROR | response::SYSTEM_BUSY);
         // Both series exist from the first request on, so that `increase` sees the first failure.
         for (status, counts) in [("success", !has_failed), ("failed", has_failed)] {
@@ -146,7 +149,7 @@ fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> imp
     }
 }
 
-/// A page whose samples begin with the labels that Java gives a Controller.
+/// Writes samples that start with the Java Controller's base labels: address, group and member id.
 struct ControllerSamples<'a> {
     out: &'a mut Exposition,
     base_labels: [&'a str; 3],

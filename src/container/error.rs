@@ -1,4 +1,4 @@
-//! What can go wrong with a container as a whole and with the requests to it.
+//! Errors of container startup, store directory checks and admin requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,131 +7,135 @@ use std::path::PathBuf;
 use crate::protocol::ids::BrokerIdentity;
 use crate::{config, dispatch, namesrv, store};
 
-/// Why a container did not start.
+/// The reason why a container did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The operating system gives no threads.
+    /// The operating system could not create threads.
     #[error(
-        "threads of the process cannot be started: {0}; raise the limit of processes (ulimit -u) or lower serverWorkerThreads and io_threads"
+        "threads of the process cannot be started: {0}; raise the limit of processes (ulimit -u) or lower \
+         serverWorkerThreads and io_threads"
     )]
     Threads(io::Error),
-    /// A port of the container or of its NameServer.
+    /// A port of the container or of an embedded service could not be opened.
     #[error(transparent)]
     Port(#[from] dispatch::Error),
-    /// The address of the HTTP endpoint.
-    #[error("http cannot listen on {address}: {source}; give listen of [http] another port")]
+    /// The HTTP endpoint could not bind its address.
+    #[error("http cannot listen on {address}: {source}; set listen in [http] to another port")]
     Http {
-        /// The address.
+        /// The configured listen address.
         address: SocketAddr,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The NameServer inside.
-    #[error("the NameServer inside did not start: {0}")]
+    /// The embedded NameServer did not start.
+    #[error("the embedded NameServer did not start: {0}")]
     NameServer(#[from] namesrv::StartError),
-    /// The Proxy inside.
+    /// The embedded Proxy did not start.
     #[error(transparent)]
     Proxy(#[from] crate::proxy::Error),
-    /// Not one broker started.
+    /// None of the configured brokers started. The value is their number.
     #[error("none of the {0} brokers started")]
     NoBroker(usize),
-    /// The Controller inside.
+    /// The embedded Controller did not start.
     #[error("the Controller did not start: {0}")]
     Controller(#[from] crate::controller::OpenError),
 }
 
-/// Why a broker may not have the folder of its configuration.
+/// The reason why a broker may not use its configured store directory.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreDirError {
-    /// It is another broker's.
+    /// The directory belongs to another broker.
     #[error(transparent)]
     Foreign(store::Error),
-    /// Its log is not there.
+    /// The store's commit log is not at the configured location.
     #[error(transparent)]
     Log(store::Error),
-    /// Two brokers were given one.
-    #[error("{} of {broker} is {} of {other}: give each broker its own", path.display(), other_path.display())]
+    /// Two brokers are configured with the same directory.
+    #[error("{} of {broker} is the same directory as {} of {other}: give each broker its own", path.display(), other_path.display())]
     Shared {
-        /// The folder.
+        /// The directory as configured for the first broker.
         path: PathBuf,
-        /// Whose it is.
+        /// The first broker.
         broker: String,
-        /// The same folder by another name, or by the same.
+        /// The same directory as configured for the other broker, possibly under a different path.
         other_path: PathBuf,
-        /// Whose that is.
+        /// The other broker.
         other: String,
     },
-    /// A store would begin empty although there is one with messages.
+    /// The broker would start with an empty store, although an unused directory holds its messages.
     #[error(
         "{} has no messages, but {} has some of {broker} and no broker uses it: set storePathRootDir = {full:?}, \
          or make {} yourself if the store is to begin empty", root.display(), full.display(), root.display()
     )]
     Overlooked {
-        /// The folder of the configuration.
+        /// The configured store directory.
         root: PathBuf,
-        /// The one with messages.
+        /// The unused directory that holds messages.
         full: PathBuf,
         /// The broker's name.
         broker: String,
     },
 }
 
-/// Why a request to the container was not carried out; the text is the remark of the answer, in Java's words where Java has any
-/// (`BrokerContainerProcessor`).
+/// The reason why an admin request to the container failed. The text becomes the response's remark and uses Java's
+/// wording where Java has one (`BrokerContainerProcessor`).
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// 902 without `configPath`.
+    /// `ADD_BROKER` (902) has no `configPath`.
     #[error("addBroker config path is empty")]
     NoConfigPath,
-    /// 902: the file cannot be read.
+    /// The configuration file of `ADD_BROKER` (902) cannot be read.
     #[error("addBroker properties empty: {} cannot be read on the container's host: {reason}", .path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error message.
         reason: String,
     },
-    /// 25: the body is no text.
+    /// The body of `UPDATE_BROKER_CONFIG` (25) is not UTF-8.
     #[error("string2Properties error: the body is not UTF-8")]
     NotProperties,
-    /// 25: nobody would find the brokers any more.
+    /// `UPDATE_BROKER_CONFIG` (25) would clear `namesrvAddr`, so clients could no longer find the brokers.
     #[error(
         "namesrvAddr is empty: clients find brokers through a NameServer only, name at least one (host:port;host:port)"
     )]
     NoNameServer,
-    /// The file of 902, the broker beside the others, or the changes of 25 are wrong.
+    /// The file of `ADD_BROKER` (902) is invalid or conflicts with another broker, or the changes of
+    /// `UPDATE_BROKER_CONFIG` (25) are invalid.
     #[error("{0}")]
     Config(config::Errors),
-    /// 902: it is here already.
+    /// The broker of `ADD_BROKER` (902) is already in this container.
     #[error("{0} has already been added to current broker container")]
     AlreadyAdded(BrokerIdentity),
-    /// 902: it did not start.
+    /// The broker of `ADD_BROKER` (902) failed to start.
     #[error("start broker failed: {0}")]
     NotStarted(String),
-    /// 902: somebody removed it while it started.
+    /// The broker of `ADD_BROKER` (902) was removed while it was starting.
     #[error("{0} was removed while it started")]
     RemovedMeanwhile(BrokerIdentity),
-    /// 903: it is not here.
+    /// The broker of `REMOVE_BROKER` (903) is not in this container.
     #[error("Broker not exist")]
     NotExist,
-    /// 903: that number means none of those that are here.
-    #[error("Broker not exist: {wanted} is none of those of its name here, which are {here}")]
+    /// The broker id of `REMOVE_BROKER` (903) matches none of the brokers with that name in this container.
+    #[error(
+        "Broker not exist: {wanted} matches none of the brokers with that name in this container, which are {here}"
+    )]
     NotThatOne {
-        /// What was asked for.
+        /// The requested broker.
         wanted: BrokerIdentity,
-        /// Those of its name, with the ids that clients see.
+        /// The brokers with that name in this container, with the ids that clients see.
         here: String,
     },
-    /// The process is ending.
+    /// The container is shutting down.
     #[error("the container is stopping")]
     Stopping,
-    /// Too many of these requests at once.
+    /// Too many admin requests are in progress.
     #[error("{limit} changes of this container are under way, try again later")]
     Busy {
-        /// The limit.
+        /// The maximum number of concurrent changes.
         limit: usize,
     },
-    /// A header that cannot be read.
+    /// The request header cannot be decoded.
     #[error("{0}")]
     Header(String),
 }

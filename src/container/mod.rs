@@ -82,13 +82,13 @@ pub use supervisor::Supervisor;
 pub use supervisor::status::{BrokerStatus, Serving, State};
 pub use supervisor::store_dirs::check_store_dirs;
 
-/// Owner of the container's own ports.
+/// Owner name of the container's admin ports, used in logs and metrics.
 const OWNER: &str = "container";
 
-/// Owner of the NameServer's port.
+/// Owner name of the embedded NameServer's port, used in logs and metrics.
 const NAMESRV_OWNER: &str = "namesrv";
 
-/// How long the shutdown waits for tasks that are left after everything was told to end.
+/// Time that a shutdown waits for each of the Controller, the NameServer and the remaining cancelled tasks to stop.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running container.
@@ -100,22 +100,24 @@ pub struct Container {
     controller: Option<(Controller, OpenPort)>,
     http: Option<Server>,
     proxy: Option<Proxy>,
-    /// None when the process was started with the file of a broker or a NameServer.
+    /// The main and fast admin ports. `None` if the process was started with a broker's or a NameServer's configuration
+    /// file.
     ports: Option<[OpenPort; 2]>,
     tasks: Tasks,
 }
 
-/// The NameServer inside.
+/// The embedded NameServer.
 struct NameServer {
     handle: namesrv::Handle,
     port: OpenPort,
 }
 
 impl Container {
-    /// Starts everything; the brokers go on starting when it returns, see [`Container::settled`].
+    /// Starts the container. The brokers may still be starting when this returns; see [`Container::settled`].
     ///
     /// # Errors
-    /// [`StartError`] when the container itself cannot run; nothing of it is left then. A broker that fails is no error.
+    /// Returns [`StartError`] if the container itself cannot run; everything already started is then stopped. The
+    /// failure of a broker is not an error.
     pub async fn start(config: Config, outside: HostEnv, env: &Env) -> Result<Container, StartError> {
         let env = Env { tasks: env.tasks.child(), ..env.clone() };
         let started = start(config, outside, &env).await;
@@ -126,29 +128,30 @@ impl Container {
         started
     }
 
-    /// Waits until every broker has served or failed once.
+    /// Waits until the first start attempt of every broker has succeeded or failed.
     pub async fn settled(&self) {
         self.supervisor.wait_first_start().await;
     }
 
-    /// The brokers.
+    /// Returns the supervisor, which manages the brokers.
     #[must_use]
     pub fn supervisor(&self) -> &Supervisor {
         &self.supervisor
     }
 
-    /// Where HTTP is served, with the real port.
+    /// Returns the address of the HTTP endpoint, with the port actually bound.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(Server::address)
     }
 
-    /// Stops everything in order.
+    /// Shuts the container down gracefully.
     pub async fn stop(self) {
         drop(self.shutdown().await);
     }
 
-    /// Stops everything in order and says what could not be saved, a line for each broker; all else is.
+    /// Shuts the container down gracefully. Returns one line for each broker or NameServer whose data could not be
+    /// saved; an empty list means that everything was saved.
     pub async fn shutdown(self) -> Vec<String> {
         if let Some([main, fast]) = self.ports {
             tokio::join!(main.close(), fast.close());
@@ -159,21 +162,23 @@ impl Container {
         let mut unsaved = self.supervisor.stop_all().await;
         if let Some((Controller { handle, .. }, port)) = self.controller {
             if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, handle.stop()).await.is_err() {
-                tracing::warn!("the Controller's disk or one of its connections does not answer");
+                tracing::warn!(
+                    "the Controller did not stop in time: its disk or one of its connections is not responding"
+                );
             }
             port.close().await;
         }
         if let Some(NameServer { handle, port }) = self.namesrv {
             port.close().await;
             if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, handle.stop()).await.is_err() {
-                unsaved.push(format!("{NAMESRV_OWNER}: the disk of kvConfigPath does not answer"));
+                unsaved.push(format!("{NAMESRV_OWNER}: the disk of kvConfigPath is not responding"));
             }
         }
         self.dledger_transport.stop().await;
         self.registrar.stop().await;
         self.tasks.cancel();
         if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, self.tasks.ended()).await.is_err() {
-            tracing::warn!("tasks were left behind by the shutdown");
+            tracing::warn!("some tasks did not stop in time and were abandoned");
         }
         unsaved
     }
@@ -231,7 +236,7 @@ async fn start(config: Config, outside: HostEnv, env: &Env) -> Result<Container,
     let proxy = config.proxy.as_ref().map(start_proxy).transpose()?;
 
     supervisor.start_all();
-    // Only now: a page without brokers would say that all are ready.
+    // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.
     let scrape = Scraper::new(
         supervisor.clone(),
         registrar.clone(),
@@ -276,7 +281,7 @@ async fn start_namesrv(
     Ok(Some(NameServer { handle, port }))
 }
 
-/// `[container.limits]` as the sockets want them; what has no key keeps its default.
+/// Converts `[container.limits]` to transport limits. Limits without a configuration key keep their defaults.
 fn transport_limits(config: &Config) -> Limits {
     let container = &config.container;
     Limits {

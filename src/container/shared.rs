@@ -1,4 +1,4 @@
-//! What the brokers of one container share.
+//! Resources shared by all brokers of one container.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,37 +12,38 @@ use crate::cluster::escape::EscapeContext;
 use crate::cluster::local_masters::LocalMasters;
 use crate::cluster::registration::Registrar;
 
-/// Handed to every life; nothing in it belongs to one broker.
+/// Resources passed to every broker's lifecycle task. None of them belongs to a single broker.
 pub(crate) struct Shared {
     pub(crate) env: Env,
     pub(crate) dispatch: Dispatch,
     pub(crate) registrar: Registrar,
-    /// When the only NameServer began, if it is the one inside.
+    /// Start time (monotonic) of the embedded NameServer, if it is the only NameServer in use.
     pub(crate) embedded_namesrv_since: Option<Duration>,
-    /// Of this process, for the slaves in it.
+    /// The masters in this process, so that local slaves can find them.
     pub(crate) masters: LocalMasters,
-    /// Between the members of DLedger groups.
+    /// Carries messages between the members of DLedger groups.
     pub(crate) dledger_transport: DledgerTransport,
-    /// Calls of brokers to other brokers.
+    /// Client for requests from brokers to other brokers.
     pub(crate) client: Client,
-    /// Where all ports of brokers listen.
+    /// The IP address to which all broker ports bind.
     pub(crate) bind: IpAddr,
-    /// The lives, so that the container can wait for their end.
+    /// The lifecycle tasks of all brokers, so that the container can wait for them to end.
     pub(crate) lifecycles: Tasks,
 }
 
-/// Brokers elsewhere have found a NameServer that is back by then.
+/// Time within which brokers in other processes register again with a restarted NameServer.
 const NAMESRV_WARMUP_MILLIS: u64 = 10_000;
 
 impl Shared {
-    /// Whether what the NameServers say of other brokers is more than chance.
+    /// Returns whether the NameServers' view of other brokers can be trusted. It cannot while the only NameServer is
+    /// the embedded one and has just started.
     pub(crate) fn is_namesrv_warm(&self) -> bool {
         let age = |started_at| self.env.clock.monotonic().saturating_sub(started_at);
         self.embedded_namesrv_since
             .is_none_or(|started_at| age(started_at) >= Duration::from_millis(NAMESRV_WARMUP_MILLIS))
     }
 
-    /// How messages of one broker find another master.
+    /// Returns the resources that a broker needs to forward (escape) messages to another master.
     pub(crate) fn escape_context(&self) -> EscapeContext {
         let Shared { env, client, masters, registrar, .. } = self;
         EscapeContext {

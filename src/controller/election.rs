@@ -1,11 +1,14 @@
-//! When a master is replaced, and by whom.
+//! Master election: decides when the master of a broker group is replaced, and by which replica.
 //!
 //! ```text
-//! master --has given up its epoch; or its connection is closed and its port refuses-----> at once ----.
-//!        --is silent; or is to hand over (an operator, a full or hanging disk)--> after its lease ----+--> the best of the SyncStateSet, or no master
+//! master gave up its epoch, or its connection closed and its port refuses --> at once -------------.
+//! master is silent, or must hand over (operator, full or hanging disk) -----> after lease expiry --+
+//!                                                                                                  v
+//!                                                         best replica of the SyncStateSet, or no master
 //! ```
 //!
-//! Java's `DefaultElectPolicy` orders candidates likewise, but knows no leases and takes every closed connection for a death.
+//! Java's `DefaultElectPolicy` ranks candidates the same way, but has no leases and treats every closed connection as a
+//! dead broker.
 
 use std::cmp::Reverse;
 
@@ -16,30 +19,32 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::lease::LeaseResponse;
 use crate::protocol::ids::{BrokerId, Moment};
 
-/// How long the first election among older logs waits for the longest of them.
+/// How long the first election waits for the replica with the longest log, if logs already hold data or a replica has
+/// not sent a heartbeat.
 const FIRST_ELECTION_WAIT_MILLIS: i64 = 3_000;
 
-/// How long an election waits for the slaves of a master that was killed to say how far they have come.
+/// How long an election waits for the slaves of a killed master to report their current log ends.
 const FRESH_HEARTBEAT_WAIT_MILLIS: i64 = 100;
 
-/// Epochs that are passed over above the newest of an older log: a replica that is away may have a few more.
+/// Number of epochs skipped above the newest epoch of a pre-existing log, because an offline replica may have used a
+/// few more.
 const EPOCHS_SKIPPED: i32 = 1_000;
 
-/// What a leader's decisions depend on, besides the group.
+/// Inputs of the leader's election decisions other than the group's own state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ElectionContext {
     pub(super) now: Moment,
-    /// From when a lease counts that is granted now.
+    /// Start time of a lease that is granted now.
     pub(super) confirmed_at: Moment,
-    /// No lease that this leader does not know of began after it.
+    /// Latest time at which a lease unknown to this leader can have started.
     pub(super) inherited_lease_start: Moment,
-    /// When a replica counts as silent that was never heard.
+    /// Time at which a replica that has never sent a heartbeat is considered timed out.
     pub(super) first_heartbeat_deadline: Moment,
     /// `enableElectUncleanMaster`.
     pub(super) elects_unclean: bool,
 }
 
-/// One broker name before the leader.
+/// The leader's view of one broker group while it decides on the group's master.
 pub(super) struct Election<'a> {
     pub(super) group: &'a mut Group,
     pub(super) liveness: &'a mut GroupLiveness,
@@ -47,40 +52,46 @@ pub(super) struct Election<'a> {
 }
 
 impl Election<'_> {
-    /// Replaces a master that is gone, or finds one for a group without. Returns when time alone may change that.
+    /// Replaces a failed master, or elects one if the group has none. Returns the time at which to check again.
     pub(super) fn supervise(&mut self) -> Option<Moment> {
         let Some(master) = self.group.master else { return self.elect_if_masterless() };
         let is_unfit =
             |id| self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.reports(|report| report.unfit));
         let has_fit_successor = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
-        // One of ours that Java's Controller has elected gets no lease before it is elected again.
+        // A mqcontainer master that a Java Controller elected gets no lease until it is elected again.
         let lacks_lease = master.life.is_none()
             && self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.report.is_some());
         self.liveness.master_state.is_handing_over =
             self.liveness.master_state.is_handover_requested || has_fit_successor || lacks_lease;
-        let (due, why) = match self.departure_reason(master) {
-            Some(why) => (self.await_fresh_heartbeats(master), why),
+        let (due, reason) = match self.departure_reason(master) {
+            Some(reason) => (self.await_fresh_heartbeats(master), reason),
             None if self.liveness.master_state.is_handing_over => {
-                (self.lease_end(master), "the master was to hand over")
+                (self.lease_end(master), "the master had to hand over")
             }
-            None => (self.lease_end(master).max(self.heartbeat_deadline(master)), "the master was silent"),
+            None => (self.lease_end(master).max(self.heartbeat_deadline(master)), "the master's heartbeats timed out"),
         };
         if self.context.now < due {
             return Some(due);
         }
         if let Some(successor) = self.best_in_sync().or_else(|| self.best_unclean()) {
-            self.elect(successor, why);
+            self.elect(successor, reason);
             return self.group.master.map(|master| self.heartbeat_deadline(master));
         }
         self.group.clear_master();
         self.reset_master_state();
         self.liveness.elections.without_master += 1;
         let Group { name, in_sync, .. } = &*self.group;
-        tracing::warn!(broker = name, why, ?in_sync, "no master until a replica of the SyncStateSet is back");
+        tracing::warn!(
+            broker = name,
+            reason,
+            ?in_sync,
+            "the group has no master until a replica of the SyncStateSet is back"
+        );
         None
     }
 
-    /// Until when to wait for new heartbeats: under load the longest log would seem to be that of whoever spoke last.
+    /// Returns the time until which the election waits for fresh heartbeats. Without them, under load, the replica with
+    /// the most recent heartbeat would appear to have the longest log.
     fn await_fresh_heartbeats(&mut self, master: Master) -> Moment {
         let was_killed = self
             .liveness
@@ -95,14 +106,14 @@ impl Election<'_> {
         {
             return self.context.now;
         }
-        // Ours are told of a hand-over, and answer with a heartbeat.
+        // Starting a handover notifies the mqcontainer replicas, which respond with a heartbeat.
         (self.liveness.master_state.heartbeats_requested_at, self.liveness.master_state.is_handing_over) =
             (Some(since), true);
         since.plus(FRESH_HEARTBEAT_WAIT_MILLIS)
     }
 
     fn elect_if_masterless(&mut self) -> Option<Moment> {
-        // Of a master that an operator has cleaned away.
+        // A master that an operator has removed from the group may still hold a lease.
         if let Some(until) = self.liveness.master_state.leased_until.filter(|until| self.context.now < *until) {
             return Some(until);
         }
@@ -114,7 +125,7 @@ impl Election<'_> {
         self.group.master.map(|master| self.heartbeat_deadline(master))
     }
 
-    /// The first election. Java's brokers ask for it themselves.
+    /// Runs the group's first election if a mqcontainer replica is a candidate. Java brokers request it themselves.
     fn run_first_election(&mut self) -> Option<Moment> {
         let (longest, heartbeat) = self.candidates().max_by_key(rank).filter(|_| self.has_native_candidate())?;
         let is_heartbeat_missing = self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id));
@@ -127,14 +138,15 @@ impl Election<'_> {
         self.group.master.map(|master| self.heartbeat_deadline(master))
     }
 
-    /// A replica finds no master. Among Java's the first one that asks becomes the first master.
+    /// Handles an election request from a replica that found no master. In a group of Java brokers, the first requester
+    /// becomes the first master.
     pub(super) fn elect_first_requester(&mut self, id: i64) {
         if self.group.in_sync.is_empty() && self.group.replica(id).is_some() && !self.has_native_candidate() {
             self.elect(id, "the first election");
         }
     }
 
-    /// An operator wants that one; false while the master has not made way.
+    /// Elects the replica that an operator has chosen. Returns false while the current master may still write.
     pub(super) fn designate(&mut self, id: i64) -> Result<bool, Error> {
         let is_allowed =
             self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.elects_unclean;
@@ -151,16 +163,17 @@ impl Election<'_> {
         if self.group.master.is_some_and(may_write) {
             return Ok(false);
         }
-        self.elect(id, "an operator's wish");
+        self.elect(id, "an operator requested it");
         Ok(true)
     }
 
-    /// The answer to the heartbeat of a replica of ours.
+    /// Builds the response to a mqcontainer replica's heartbeat, renewing the lease if the replica is the master.
     pub(super) fn lease_response(&mut self, id: i64, incarnation: i64) -> Command {
         let (now, hand_over) = (self.context.now, self.liveness.master_state.is_handing_over);
         let holder =
             self.group.master.filter(|master| master.id == id && master.life == Some(incarnation) && !hand_over);
-        // A registration of its former life may have come late, and its slaves would look for it there.
+        // A late registration from the master's previous incarnation may have stored an old address, to which its
+        // slaves would then connect.
         if let (Some(_), Some(heartbeat)) = (holder, self.liveness.heartbeats.get(&id))
             && heartbeat.incarnation() == Some(incarnation)
             && let Some(replica) = self.group.replicas.iter_mut().find(|replica| replica.id == id)
@@ -186,7 +199,7 @@ impl Election<'_> {
         response
     }
 
-    /// Why it is certain that the master writes no more.
+    /// Returns the reason why the master has certainly stopped writing, or `None` if it may still write.
     fn departure_reason(&self, master: Master) -> Option<&'static str> {
         let heartbeat = self.liveness.heartbeats.get(&master.id)?;
         if heartbeat.reports(|report| report.spent_epoch >= self.group.master_epoch) {
@@ -208,7 +221,8 @@ impl Election<'_> {
         self.liveness.heartbeats.get(&master.id).map_or(fallback, Heartbeat::expires_at)
     }
 
-    /// One whose connection is closed may have died with the master.
+    /// Returns the live replicas that may be elected. A replica whose connection is closed is excluded, because it may
+    /// have died with the master.
     fn candidates(&self) -> impl Iterator<Item = (i64, &Heartbeat)> {
         let alive = self.group.ids().filter_map(|id| Some((id, self.liveness.live_heartbeat(id, self.context.now)?)));
         alive.filter(|(_, heartbeat)| {
@@ -221,7 +235,7 @@ impl Election<'_> {
         self.candidates().any(|(_, heartbeat)| heartbeat.report.is_some())
     }
 
-    /// Of those that have all that was acknowledged.
+    /// Returns the best candidate among the replicas known to have every acknowledged message.
     fn best_in_sync(&self) -> Option<i64> {
         let complete = self
             .candidates()
@@ -231,7 +245,8 @@ impl Election<'_> {
             .map(|(id, _)| id)
     }
 
-    /// Any may have lost bytes: the longest log, once all of the set are here and know that no log grows any more.
+    /// Returns the SyncStateSet member with the longest log, for the case that any member may have lost data. Waits
+    /// until all members are alive and know the current epoch, so that no log can still grow.
     fn longest_log_in_sync(&self) -> Option<i64> {
         let has_stopped_writing =
             |heartbeat: &Heartbeat| !heartbeat.reports(|report| report.known_epoch != self.group.master_epoch);
@@ -251,7 +266,7 @@ impl Election<'_> {
         self.candidates().max_by_key(rank).filter(|_| self.context.elects_unclean).map(|(id, _)| id)
     }
 
-    fn elect(&mut self, id: i64, why: &str) {
+    fn elect(&mut self, id: i64, reason: &str) {
         let heartbeat = self.liveness.heartbeats.get(&id);
         let incarnation = heartbeat.and_then(Heartbeat::incarnation);
         let lease_millis =
@@ -262,7 +277,7 @@ impl Election<'_> {
         }
         self.group.master_epoch = self.next_epoch();
         self.group.master = Some(Master { id, life: incarnation, lease_millis });
-        // A master of ours shrinks the set by itself, when its own copy is safe.
+        // A mqcontainer master shrinks the SyncStateSet itself, once its own replica is safe.
         self.group.set_in_sync(if was_in_sync && incarnation.is_some() {
             self.group.in_sync.clone()
         } else {
@@ -270,15 +285,15 @@ impl Election<'_> {
         });
         self.reset_master_state();
         if !self.liveness.heartbeats.contains_key(&id) {
-            // Its first heartbeat may be on its way.
+            // Allow time for the new master's first heartbeat to arrive.
             self.liveness.master_state.leased_until = Some(self.context.now.plus(lease_millis));
         }
         self.liveness.elections.new_master += 1;
         let (address, epoch) = (self.group.master_address(), self.group.master_epoch);
-        tracing::info!(broker = self.group.name, id, address, epoch, why, "master elected");
+        tracing::info!(broker = self.group.name, id, address, epoch, reason, "master elected");
     }
 
-    /// Above all that any replica has used, also before it had this Controller.
+    /// Returns an epoch above every epoch that a replica has used, including before it joined this Controller.
     fn next_epoch(&self) -> i32 {
         let heartbeat = self.group.ids().filter_map(|id| self.liveness.heartbeats.get(&id));
         let used = heartbeat
@@ -296,7 +311,7 @@ impl Election<'_> {
     }
 }
 
-/// The greatest is elected.
+/// Returns a candidate's sort key. The candidate with the greatest key is elected.
 fn rank((id, heartbeat): &(i64, &Heartbeat)) -> impl Ord + use<> {
     (heartbeat.log_end, Reverse(heartbeat.priority), Reverse(*id))
 }

@@ -1,4 +1,4 @@
-//! Why a Controller does not start, or refuses a request.
+//! Errors of Controller startup and of request handling.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,45 +9,47 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::HeaderError;
 use crate::protocol::json::JsonError;
 
-/// Why a Controller does not start.
+/// An error that prevents a Controller from starting.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// Its folder cannot be made, read or locked.
+    /// The store directory cannot be created, read or locked.
     #[error("{}: {source}; give each Controller a controllerStorePath that it may write", path.display())]
     Directory {
-        /// The folder.
+        /// The store directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Its file is not what it wrote.
-    #[error("{} is damaged ({reason}): delete it, and the Controller copies what the others of its group have", path.display())]
+    /// The Controller's state file is corrupt.
+    #[error("{} is corrupt ({reason}): delete it, and the Controller copies the state from the other members of its group", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
     },
-    /// What a Java Controller has left cannot be read.
-    #[error("{}, the log of Java's Controller: {source}; move it away, and this one copies what the others of its group have", path.display())]
+    /// The log left by a Java Controller cannot be read.
+    #[error("{}, the log of a Java Controller: {source}; move it away, and this Controller copies the state from the \
+         other members of its group", path.display())]
     JavaLog {
-        /// The folder of its files.
+        /// The directory of the Java log.
         path: PathBuf,
-        /// What is wrong.
+        /// The read or parse error.
         source: io::Error,
     },
-    /// The group was founded with other members.
-    #[error("{} is of a group of {members}: controllerDLegerPeers may give them other addresses, but not name other members", path.display())]
+    /// The configured members differ from those with which the group was created.
+    #[error("{} belongs to a group of {members}: controllerDLegerPeers may give them other addresses, but not name \
+         other members", path.display())]
     MembershipMismatch {
         /// The file.
         path: PathBuf,
-        /// Those of the file.
+        /// The members recorded in the file.
         members: String,
     },
 }
 
-/// Why a request is refused; the text is the remark of the answer.
+/// The reason for rejecting a request. Its text becomes the remark of the response.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error(" request type {0} not supported")]
@@ -64,19 +66,20 @@ pub(super) enum Error {
         "the change holds only until the Controller's process ends, because configStorePath cannot be written: {0}"
     )]
     NotPersisted(String),
-    #[error("too many requests wait for this Controller, or it is stopping")]
+    #[error("too many requests are waiting for this Controller, or it is stopping")]
     Busy,
-    #[error("this Controller does not lead, ask {0}")]
+    #[error("this Controller is not the leader; send the request to {0}")]
     NotLeader(String),
     #[error("the Controllers have no leader now: a majority of them must run and reach each other")]
     NoLeader,
     #[error("no broker {0} is known")]
     UnknownGroup(String),
     #[error(
-        "this replica of {0} is not known: it must apply for an id first; a Java broker does when its file brokerIdentity is deleted"
+        "this replica of {0} is not known: it must apply for an id first; a Java broker does when its file \
+         brokerIdentity is deleted"
     )]
     Unregistered(String),
-    #[error("id {0} cannot be had, ask for the next free one")]
+    #[error("id {0} is not available; request the next free id")]
     IdTaken(i64),
     #[error("the Controller knows too many replicas: remove those that are gone with mqadmin cleanBrokerMetadata")]
     TooManyReplicas,
@@ -90,18 +93,18 @@ pub(super) enum Error {
     UnknownReplica(i64),
     #[error("replica {0} sends no heartbeats")]
     NotAlive(i64),
-    #[error("the SyncStateSet stays: {0}")]
+    #[error("the SyncStateSet was not changed: {0}")]
     NotAltered(&'static str),
     #[error("the master is gone, and no replica of the SyncStateSet can take over")]
     NoMaster,
-    #[error("nobody was elected: a master must be alive and in the SyncStateSet, see mqadmin getSyncStateSet")]
+    #[error("no master was elected: a master must be alive and in the SyncStateSet, see mqadmin getSyncStateSet")]
     NotElected,
     #[error("nothing was cleaned: {0}")]
     NotCleaned(String),
 }
 
 impl Error {
-    /// With Java's code.
+    /// Converts the error to a response with the code that the Java Controller uses.
     pub(super) fn to_response(&self) -> Command {
         let code = match self {
             Error::Unsupported(_) => response::REQUEST_CODE_NOT_SUPPORTED,

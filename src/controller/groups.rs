@@ -1,4 +1,5 @@
-//! What Controllers agree on: the replicas of each broker name, its master and its SyncStateSet. Java: `ReplicasInfoManager`.
+//! Replicated state of the Controllers: the replicas, master and SyncStateSet of each broker name. Java:
+//! `ReplicasInfoManager`.
 
 use std::collections::BTreeMap;
 
@@ -11,24 +12,24 @@ use crate::protocol::headers::controller::MasterInfo;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json::to_java;
 
-/// Replicas of one name, with those that are gone and were never cleaned.
+/// Maximum number of replicas per broker name, including retired ones that were never cleaned.
 pub(super) const REPLICAS_MAX: usize = 256;
 
-/// Bytes of a name, an address or a check code.
+/// Maximum length in bytes of a name, an address or a check code.
 const TEXT_BYTES_MAX: usize = 300;
 
-/// The longest lease, however long a master may be silent.
+/// Maximum lease duration, regardless of the master's heartbeat timeout.
 pub(super) const LEASE_MILLIS_MAX: i64 = 10_000;
 
-/// By broker name.
+/// All broker groups, keyed by broker name.
 pub(super) type Groups = BTreeMap<String, Group>;
 
-/// The brokers of one name.
+/// The replicas that share one broker name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Group {
     pub(super) name: String,
     pub(super) cluster: String,
-    /// The greatest id that was ever given: one that was cleaned is not offered again.
+    /// The greatest id ever assigned. The id of a cleaned replica is not offered again.
     pub(super) last_id: i64,
     pub(super) replicas: Vec<Replica>,
     pub(super) master: Option<Master>,
@@ -42,16 +43,16 @@ pub(super) struct Group {
 pub(super) struct Replica {
     pub(super) id: i64,
     pub(super) address: String,
-    /// With which it applied for its id.
+    /// The check code that the replica sent when it applied for its id.
     pub(super) check_code: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Master {
     pub(super) id: i64,
-    /// In which it was elected; none for a Java broker, which takes no lease.
+    /// The broker incarnation that was elected. `None` for a Java broker, which takes no lease.
     pub(super) life: Option<i64>,
-    /// No leader grants it a longer one.
+    /// The longest lease that any Controller leader grants this master.
     pub(super) lease_millis: i64,
 }
 
@@ -82,19 +83,20 @@ impl Group {
         self.in_sync_epoch = self.in_sync_epoch.saturating_add(1);
     }
 
-    /// The SyncStateSet stays: it says who may follow.
+    /// Removes the master and starts a new epoch. The SyncStateSet is kept, because it determines the eligible
+    /// successors.
     pub(super) fn clear_master(&mut self) {
         self.master = None;
         self.master_epoch = self.master_epoch.saturating_add(1);
     }
 
-    /// A success with the SyncStateSet as its body.
+    /// Builds a success response with the SyncStateSet as its body.
     pub(super) fn sync_state_set_response(&self) -> Command {
         let set = SyncStateSet { sync_state_set: self.in_sync.clone(), sync_state_set_epoch: self.in_sync_epoch };
         Command { body: to_java(&set).into(), ..Command::default() }
     }
 
-    /// The same with the master in its header.
+    /// Builds a success response with the SyncStateSet as its body and the master in its header.
     pub(super) fn master_response(&self) -> Command {
         let mut response = self.sync_state_set_response();
         let info = MasterInfo {
@@ -108,7 +110,7 @@ impl Group {
     }
 }
 
-/// A text of a request that is to be kept.
+/// Checks the length of a request field that will be stored, and returns an owned copy.
 pub(super) fn validated_text(field: &str, text: &str) -> Result<String, Error> {
     match (1..=TEXT_BYTES_MAX).contains(&text.len()) {
         true => Ok(text.to_owned()),

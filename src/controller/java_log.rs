@@ -1,7 +1,7 @@
-//! The log that a Java Controller has left, replayed: brokers keep their ids, and epochs go on.
+//! Replay of the log left by a Java Controller, so that brokers keep their ids and epochs continue.
 //!
-//! It is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. Entries that were not committed are replayed too: the
-//! first election compares the logs as Java's next one would have.
+//! The log is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. Uncommitted
+//! entries are replayed too: the first election compares the logs just as Java's next election would have.
 
 use std::io;
 use std::path::Path;
@@ -22,10 +22,10 @@ const ELECT_MASTER: u16 = 3;
 const CLEAN_BROKER_DATA: u16 = 5;
 const UPDATE_BROKER_ADDRESS: u16 = 6;
 
-/// An event has a few hundred bytes.
+/// Maximum size of an entry. A typical event has a few hundred bytes.
 const ENTRY_BYTES_MAX: usize = 16 << 10;
 
-/// The fields of all kinds.
+/// The union of the fields of all Java event types.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Event {
@@ -40,7 +40,7 @@ struct Event {
     register_check_code: String,
 }
 
-/// What the files in `data` come to.
+/// Replays the log files in `data_dir` and returns the resulting state.
 pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
     let mut files = disk.list(data_dir)?;
     files.sort_by(|one, other| one.name.cmp(&other.name));
@@ -74,7 +74,8 @@ pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
     Ok(Snapshot::new(LogEnd { epoch: term, end: PhysicalOffset(last.index + 1) }, &groups))
 }
 
-/// Epochs must come out as in Java's `ReplicasInfoManager.applyEvent`: its brokers know them.
+/// Applies one event. Epochs must come out as in Java's `ReplicasInfoManager.applyEvent`, because the brokers already
+/// know them.
 fn apply(groups: &mut Groups, kind: u16, mut event: Event) {
     let name = event.broker_name;
     if kind == APPLY_BROKER_ID {

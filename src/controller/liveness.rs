@@ -1,4 +1,4 @@
-//! What one Controller has heard of the replicas. None of it is in the log.
+//! Replica liveness, as one Controller sees it from heartbeats. This state is in memory only and is not replicated.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,21 @@ use crate::protocol::headers::lease::ReplicaReport;
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// Broker names whose heartbeats are kept; a follower may hear of one before its log has it.
+/// Maximum number of broker names whose heartbeats are kept. A follower may receive a heartbeat before its log contains
+/// the name.
 const NAMES_MAX: usize = 16_384;
 
-/// The longest silence that a replica may ask to be forgiven.
+/// Maximum heartbeat timeout that a replica may request.
 const TIMEOUT_MILLIS_MAX: i64 = 86_400_000;
 
-/// The connection on which a replica or another Controller spoke last.
+/// State of the connection that a replica or another Controller used most recently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionState {
     Open(u64),
-    /// That says nothing of its process yet.
+    /// The connection is closed, but the process may still be running.
     Closed,
     Probing(ProbeId),
-    /// Its port refuses too: the process has ended.
+    /// The connection is closed and the port refuses new ones, so the process has ended.
     ProcessEnded,
 }
 
@@ -35,11 +36,11 @@ pub(super) struct Heartbeat {
     pub(super) timeout_millis: i64,
     pub(super) address: String,
     pub(super) connection_state: ConnectionState,
-    /// Epoch and end of its log.
+    /// Epoch and end offset of the replica's commit log.
     pub(super) log_end: (i32, PhysicalOffset),
-    /// The smaller is preferred.
+    /// Election priority. A smaller value is preferred.
     pub(super) priority: i32,
-    /// None of a Java broker.
+    /// Extra state that mqcontainer replicas report. `None` for a Java broker.
     pub(super) report: Option<ReplicaReport>,
 }
 
@@ -52,40 +53,41 @@ impl Heartbeat {
         self.report.as_ref().map(|report| report.life)
     }
 
-    /// False of a Java broker.
+    /// Returns whether the replica's report satisfies `predicate`. Always false for a Java broker, which sends no
+    /// report.
     pub(super) fn reports(&self, predicate: impl FnOnce(&ReplicaReport) -> bool) -> bool {
         self.report.as_ref().is_some_and(predicate)
     }
 }
 
-/// What is kept in memory of one broker name.
+/// In-memory state of one broker group.
 #[derive(Debug, Default)]
 pub(super) struct GroupLiveness {
-    /// By id.
+    /// The last heartbeat of each replica, keyed by replica id.
     pub(super) heartbeats: BTreeMap<i64, Heartbeat>,
     pub(super) elections: ElectionCounts,
     pub(super) master_state: MasterState,
 }
 
-/// What a leader keeps of a name during its term.
+/// State that the leader keeps about a group's master during its term.
 #[derive(Debug, Default)]
 pub(super) struct MasterState {
-    /// The end of the last lease that it has granted.
+    /// Expiry of the last lease that this leader granted.
     pub(super) leased_until: Option<Moment>,
-    /// An operator waits for the master to make way.
+    /// Whether an operator is waiting for the master to step down.
     pub(super) is_handover_requested: bool,
-    /// The master is told to, and gets no lease.
+    /// Whether the master is being told to hand over. Its lease is not renewed meanwhile.
     pub(super) is_handing_over: bool,
-    /// When the slaves of a master that was killed were asked for heartbeats.
+    /// When heartbeats were requested from the slaves of a killed master.
     pub(super) heartbeats_requested_at: Option<Moment>,
-    /// Since when the first election waits for more replicas.
+    /// When the first election started waiting for more replicas.
     pub(super) first_election_since: Option<Moment>,
-    /// The entry with the last change of the group.
+    /// Index of the log entry that contains the group's last change.
     pub(super) last_change_index: PhysicalOffset,
 }
 
 impl GroupLiveness {
-    /// The last heartbeat of a replica that is alive.
+    /// Returns the last heartbeat of a replica, or `None` if the replica is not alive.
     pub(super) fn live_heartbeat(&self, id: i64, now: Moment) -> Option<&Heartbeat> {
         let heartbeat = self.heartbeats.get(&id)?;
         (now < heartbeat.expires_at()
@@ -95,7 +97,7 @@ impl GroupLiveness {
     }
 }
 
-/// Of all names.
+/// Liveness state of all broker groups.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
     pub(super) groups: BTreeMap<String, GroupLiveness>,
@@ -106,7 +108,7 @@ impl Liveness {
         self.groups.get(name).is_some_and(|liveness| liveness.live_heartbeat(id, now).is_some())
     }
 
-    /// Keeps a heartbeat (904); returns its broker name.
+    /// Records a heartbeat (request code 904) and returns its broker name.
     pub(super) fn record(
         &mut self,
         now: Moment,
@@ -133,7 +135,7 @@ impl Liveness {
         if heartbeats.len() >= REPLICAS_MAX && !heartbeats.contains_key(&id) {
             return Err(Error::TooManyReplicas);
         }
-        // Within one life these only grow.
+        // These fields only grow within one incarnation, so smaller values identify an outdated heartbeat.
         let progress = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
         let is_newer = |before: &Heartbeat| {
             before.reports(|old| heartbeat.reports(|new| old.life == new.life && progress(old) > progress(new)))
@@ -144,7 +146,7 @@ impl Liveness {
         Ok(name)
     }
 
-    /// Whoever had one contact has the other now; returns their names.
+    /// Changes every connection in state `from` to state `to`, and returns the affected broker names.
     pub(super) fn change_connection_state(&mut self, from: ConnectionState, to: ConnectionState) -> Vec<String> {
         let mut names = Vec::new();
         for (name, liveness) in &mut self.groups {
@@ -156,7 +158,8 @@ impl Liveness {
         names
     }
 
-    /// Its term as leader begins. Who had ended may have come back and spoken to other Controllers only, so it is probed again.
+    /// Resets the state when this Controller becomes leader. A replica that was found dead is probed again, because it
+    /// may have restarted and contacted only other Controllers.
     pub(super) fn begin_term(&mut self) {
         for liveness in self.groups.values_mut() {
             liveness.master_state = MasterState::default();
@@ -170,7 +173,7 @@ impl Liveness {
         }
     }
 
-    /// Forgets who is silent and in no group.
+    /// Forgets replicas whose heartbeats have timed out and that are not registered in any group.
     pub(super) fn prune_unregistered(&mut self, now: Moment, groups: &Groups) {
         self.groups.retain(|name, liveness| {
             let group = groups.get(name);

@@ -1,10 +1,12 @@
-//! The Controllers' log: [`ReplicatedLog`] says who leads and what is committed; this file moves the entries.
+//! The Controllers' replicated log. [`ReplicatedLog`] decides leadership and commits; this module transfers the
+//! entries.
 //!
-//! An entry holds all that those before it held. A leader's newest entry is of its own term, so a follower that takes it in the place of whatever it has
-//! has done what Raft does by comparing, cutting and appending.
+//! Each entry is a full snapshot that supersedes all earlier entries. A leader's newest entry belongs to its own term,
+//! so a follower that replaces its state with that entry gets the same result as Raft's compare, truncate and append.
 //!
-//! Leases outlive leaders. Each is counted from the last heartbeat that a majority answered, and every vote says when its voter last heard a leader. A new
-//! leader has the vote of one of that majority, so it knows a moment after which no earlier lease began.
+//! A master's lease outlives the leader that granted it. Each lease starts at the last Raft heartbeat that a majority
+//! acknowledged, and every vote reports when the voter last had contact with a leader. A new leader has a vote from a
+//! member of that majority, so it knows a time after which no earlier lease started.
 
 use std::collections::BTreeMap;
 
@@ -22,26 +24,26 @@ use crate::quorum::{Effect, LogExtent, Member, ReplicatedLog};
 use crate::raft::{Event, HardState, Options, Raft, SuspectedLogLoss};
 use crate::replication::epochs::{EpochSeed, Epochs};
 
-/// An entry that a follower has not confirmed is sent again after this long, and a write that failed is tried again.
+/// Delay before an unacknowledged entry is sent again or a failed write is retried.
 const RETRY_MILLIS: i64 = 300;
 
 /// What a leader knows of a follower's log.
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
     saved: LogEnd,
-    /// The entry that is on its way, and since when.
+    /// The entry that was last sent to the follower, and the time of sending.
     in_flight: Option<(LogEnd, Moment)>,
 }
 
-/// One Controller's copy.
+/// One Controller's replica of the log.
 #[derive(Debug)]
 pub(super) struct Log {
-    /// As of the newest entry, which may not be committed. A leader changes them and calls [`Log::append`].
+    /// The state as of the newest entry, which may be uncommitted. A leader modifies it and calls [`Log::append`].
     pub(super) groups: Groups,
-    /// To be sent.
+    /// Messages waiting to be sent to other Controllers.
     pub(super) outbox: Vec<(MemberId, PeerMessage)>,
     pub(super) appends: AppendStats,
-    /// Why the last write failed, and when the next is due.
+    /// The error of the last failed write, and the time of the next attempt.
     pub(super) disk_error: Option<(String, Moment)>,
     pub(super) file_bytes: usize,
     quorum: ReplicatedLog,
@@ -52,13 +54,14 @@ pub(super) struct Log {
     writing: Option<(HardState, LogEnd)>,
     saved: (HardState, LogEnd),
     followers: BTreeMap<MemberId, Follower>,
-    /// Own entries that are not committed, with their times.
+    /// Index and append time of each uncommitted entry that this Controller appended.
     uncommitted: Vec<(PhysicalOffset, Moment)>,
-    /// When this one last heard a leader or was one; it may have just before it started.
+    /// When this Controller last had contact with a leader or was the leader. Initially the start time, because the
+    /// previous process may have had contact until then.
     last_leader_contact: Moment,
-    /// The latest such moment that another one has told of.
+    /// The latest `last_leader_contact` that another Controller has reported.
     peers_last_leader_contact: Moment,
-    /// No lease of an earlier leader began after it.
+    /// Latest time at which a lease granted by an earlier leader can have started.
     inherited_lease_start: Moment,
 }
 
@@ -106,10 +109,10 @@ impl Log {
     }
 
     pub(super) fn member(&self) -> &Member {
-        self.quorum.member.as_ref().unwrap_or_else(|| unreachable!("it was opened with a member"))
+        self.quorum.member.as_ref().unwrap_or_else(|| unreachable!("the log is always opened with a member"))
     }
 
-    /// The term in which it leads.
+    /// Returns the current term if this Controller is the leader.
     pub(super) fn leader_term(&self) -> Option<Term> {
         self.member().is_leader().then(|| self.member().term())
     }
@@ -123,12 +126,13 @@ impl Log {
         self.newest.bytes.len()
     }
 
-    /// No lease of an earlier leader began after it.
+    /// Returns the latest time at which a lease granted by an earlier leader can have started.
     pub(super) fn inherited_lease_start(&self) -> Moment {
         self.inherited_lease_start
     }
 
-    /// From when a lease counts that is granted now; none unless this one is sure to be the only leader.
+    /// Returns the start time for a lease granted now, or `None` unless this Controller is certain to be the only
+    /// leader.
     pub(super) fn confirmed_at(&self) -> Option<Moment> {
         let (me, raft) = (self.member().me(), self.member().raft());
         let last_ack = |member| match member == me {
@@ -143,7 +147,7 @@ impl Log {
         self.member().raft().next_deadline().min(retry.unwrap_or(Moment(i64::MAX)))
     }
 
-    /// Everything that follows happens then.
+    /// Sets the current time for the calls that follow.
     pub(super) fn set_time(&mut self, now: Moment) {
         self.now = now;
         self.quorum.set_time(now);
@@ -152,13 +156,14 @@ impl Log {
         }
     }
 
-    /// What time has brought. A leader whose disk fails goes on while the others are a majority.
+    /// Runs the timers that are due. A leader whose disk fails keeps leading as long as the other members form a
+    /// majority.
     pub(super) fn tick(&mut self) {
         self.quorum.tick(self.extent(), &mut self.effects);
         self.apply_effects();
     }
 
-    /// The groups as they are now become an entry.
+    /// Appends the current state of the groups as a new entry.
     pub(super) fn append(&mut self) {
         let at = LogEnd { epoch: self.member().term(), end: self.end() + 1 };
         self.set_newest(Snapshot::new(at, &self.groups));
@@ -180,7 +185,7 @@ impl Log {
             }
             Payload::Snapshot(bytes) => {
                 let (snapshot, groups) = Snapshot::decode(&bytes).map_err(Error::Invalid)?;
-                // The term need not be on disk yet: it gets there with the entry, or before it.
+                // The term need not be on disk yet, because it is saved together with the entry or before it.
                 let raft = self.member().raft();
                 let is_from_leader = raft.leader() == Some(from) && raft.term() == snapshot.position.epoch;
                 if is_from_leader && self.hard_state.term == raft.term() && snapshot.position > self.newest.position {
@@ -202,7 +207,7 @@ impl Log {
         self.apply_effects();
     }
 
-    /// What the file is to hold, if it holds something else; one write at a time.
+    /// Returns the content to write if the state file is out of date. Only one write is in progress at a time.
     pub(super) fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         let is_saved = self.saved.0 == self.hard_state && self.saved.1 == self.newest.position;
         if is_saved || self.writing.is_some() || self.disk_error.as_ref().is_some_and(|(_, at)| self.now < *at) {
@@ -234,7 +239,7 @@ impl Log {
     fn on_follower_saved(&mut self, member: MemberId, term: Term, saved: LogEnd) {
         let before = std::mem::replace(&mut self.followers.entry(member).or_default().saved, saved);
         if saved < before {
-            // It may have lost its disk.
+            // The follower's log went backwards, so it may have lost its disk.
             self.handle_event(Event::LinkOpened { member, term });
         }
         if saved.epoch == term && saved <= self.newest.position {
@@ -243,7 +248,8 @@ impl Log {
         self.replicate(member);
     }
 
-    /// One entry is on its way at a time; those that were made meanwhile are passed over.
+    /// Sends the newest entry to a follower. Only one entry is in flight at a time; entries superseded meanwhile are
+    /// skipped.
     fn replicate(&mut self, member: MemberId) {
         let Some(follower) = self.followers.get_mut(&member) else { return };
         let is_awaiting_ack = follower
@@ -255,7 +261,8 @@ impl Log {
         }
     }
 
-    /// With any entry of its leader's term a follower has all that the leader had when it sent that.
+    /// Reports a follower's saved entry to Raft. Any entry of the leader's term contains everything that the leader had
+    /// when it sent the entry.
     fn report_saved_entry(&mut self) {
         let LogEnd { epoch: term, end } = self.saved.1;
         if self.member().is_following_in(term) {
@@ -285,15 +292,15 @@ impl Log {
                     self.uncommitted.drain(..committed).for_each(|(_, at)| self.appends.committed(self.now.since(at)));
                 }
                 Effect::StepsDown { term, .. } => {
-                    tracing::info!(%term, "this Controller leads no more");
+                    tracing::info!(%term, "this Controller is no longer the leader");
                     self.appends.abandoned += std::mem::take(&mut self.uncommitted).len() as u64;
                     self.followers.clear();
                 }
-                Effect::Leads { term } => tracing::info!(%term, "this Controller leads"),
+                Effect::Leads { term } => tracing::info!(%term, "this Controller is now the leader"),
                 Effect::Follows { term, leader: Some(leader) } => {
-                    tracing::info!(%term, %leader, "this Controller follows")
+                    tracing::info!(%term, %leader, "this Controller is now a follower")
                 }
-                Effect::Fail { reason } => tracing::error!(reason, "this Controller takes no part in its group"),
+                Effect::Fail { reason } => tracing::error!(reason, "this Controller cannot participate in its group"),
                 Effect::Follows { .. } | Effect::Members { .. } => {}
             }
         }
@@ -310,20 +317,21 @@ impl Log {
     }
 
     fn extent(&self) -> LogExtent {
-        // An entry of another term may be of another history, whatever its index.
+        // A saved entry of another term may belong to a divergent history, so its index does not count as durable.
         let durable =
             if self.saved.1.epoch == self.newest.position.epoch { self.saved.1.end } else { PhysicalOffset(0) };
         LogExtent { end: self.end(), durable, has_disk_space: true }
     }
 }
 
-/// Of a Controller without a file; it may have been a member before, with another disk.
+/// Returns the hard state of a Controller without a state file. Log loss is suspected, because it may have been a
+/// member before, with another disk.
 pub(super) fn initial_hard_state(config: &config::Controller) -> HardState {
     let membership = Membership::initial(config.peers.iter().map(|peer| MemberId(peer.member)));
     HardState { membership, suspected_log_loss: Some(SuspectedLogLoss::Unknown), ..HardState::default() }
 }
 
-/// An entry names its term, so its epoch needs no write of its own.
+/// Builds the epoch log from the newest entry. The entry contains its term, so the epoch needs no separate write.
 fn epoch_log_for(entry: LogEnd) -> EpochLog {
     let epoch = (entry.end.0 > 0).then(|| Epoch { number: entry.epoch.0, start: PhysicalOffset(entry.end.0 - 1) });
     EpochLog::new(Epochs::new(epoch), EpochSeed::default())

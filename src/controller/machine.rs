@@ -1,4 +1,4 @@
-//! A whole Controller without sockets, disk or clock, and the order of its turn.
+//! The Controller's state machine, free of sockets, disk and clock. Defines the order of the steps in a turn.
 
 use std::collections::BTreeMap;
 
@@ -20,122 +20,124 @@ use crate::protocol::raft::{MemberId, Term};
 use crate::protocol::requests::Port;
 use crate::raft::Event;
 
-/// Answers that may wait for a commit or a hand-over.
+/// Maximum number of responses that may wait for a commit or a handover.
 const WAITING_MAX: usize = 4_096;
 
-/// No replica is added to an entry of that length, which is about 10,000 groups of three.
+/// Entry size at which no more replicas are accepted. It corresponds to about 10,000 groups of three.
 const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// A leader has five turns a second. After this long without one it was stopped itself, and the silence of masters says nothing.
+/// A leader runs five turns a second. A gap this long means that its own process was paused, so missing heartbeats do
+/// not show that a master has failed.
 const STALL_MILLIS: i64 = 1_000;
 
-/// Names one [`Output::Probe`].
+/// Identifies one [`Output::Probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeId(pub u64);
 
-/// What has happened. `R` is where the answer to a request goes.
+/// An input event of the state machine. `R` is the handle through which a request's response is sent.
 #[derive(Debug)]
 pub enum Input<R> {
-    /// Of a broker, a tool or another Controller; each gets one [`Output::Respond`].
+    /// A request from a broker, a tool or another Controller. Each gets one [`Output::Respond`].
     Request {
-        /// On which it came.
+        /// Id of the connection on which the request arrived.
         connection: u64,
         /// The request.
         command: Command,
-        /// For its answer.
+        /// Handle for sending the response.
         reply: R,
     },
-    /// A connection has ended, after its last request.
+    /// A connection has closed. This input follows the connection's last request.
     Closed {
-        /// Which.
+        /// Id of the closed connection.
         connection: u64,
     },
-    /// The host of a probed address says that nobody listens there.
+    /// A probed address refused the connection.
     ProbeRefused {
-        /// Which.
+        /// Id of the probe.
         probe: ProbeId,
     },
-    /// [`Output::Save`] has ended.
+    /// The write requested by [`Output::Save`] has finished.
     Saved(Result<(), String>),
 }
 
-/// What is to be done.
+/// An action that the caller of the state machine must carry out.
 #[derive(Debug)]
 pub enum Output<R> {
-    /// Answer a request.
+    /// Send the response to a request.
     Respond {
-        /// That of the request.
+        /// The response handle that came with the request.
         reply: R,
-        /// The answer.
+        /// The response.
         command: Command,
     },
     /// Send a request to another Controller; it may be lost.
     SendToPeer {
-        /// Its address.
+        /// Address of the other Controller.
         address: String,
         /// The request.
         command: Command,
     },
-    /// Send a request to a broker, one way; it may be lost.
+    /// Send a one-way request to a broker; it may be lost.
     Notify {
-        /// Its address.
+        /// Address of the broker.
         address: String,
         /// The request.
         command: Command,
     },
-    /// Try to connect; only [`Input::ProbeRefused`] is of interest.
+    /// Try to connect to an address, and report a refusal as [`Input::ProbeRefused`]. Other outcomes are not reported.
     Probe {
-        /// Where.
+        /// The address to connect to.
         address: String,
-        /// Comes back.
+        /// The id to return in the resulting input.
         probe: ProbeId,
     },
-    /// Replace the file, atomically and durably; one at a time.
+    /// Replace the state file atomically and durably. Only one save is in progress at a time.
     Save {
-        /// All of it.
+        /// The complete new content of the file.
         content: Vec<u8>,
     },
-    /// Write changed keys to `configStorePath`, and answer then.
+    /// Write the changed keys to `configStorePath`, then respond.
     Reconfigured {
-        /// That of the request.
+        /// The response handle that came with the request.
         reply: R,
-        /// They are in effect already.
+        /// The changes, which are already in effect.
         changes: Vec<config::Change>,
     },
 }
 
-/// One Controller.
+/// The state machine of one Controller.
 #[derive(Debug)]
 pub struct Machine<R> {
     config: config::Controller,
     log: Log,
     liveness: Liveness,
     peers: BTreeMap<MemberId, ConnectionState>,
-    /// The term in which it leads, and its first entry.
+    /// The term in which this Controller is leader, and the index of that term's first entry.
     leadership: Option<(Term, PhysicalOffset)>,
-    /// For the leader: those of this turn, and elections that wait for a hand-over.
+    /// Requests that only the leader can handle: those of this turn, and election requests waiting for a handover.
     requests: Vec<(Command, R)>,
-    /// Broker names of which there is news.
+    /// Broker names whose state has changed and must be checked in this turn.
     dirty_groups: Vec<String>,
     /// Whether the groups differ from the newest entry.
     has_changes: bool,
-    /// What goes out when that entry is committed.
+    /// Outputs that are held back until the entry with the given index is committed.
     awaiting_commit: Vec<(PhysicalOffset, Output<R>)>,
     probe_count: u64,
     now: Moment,
-    /// Since when it has run without a stall.
+    /// Time since which this Controller has run without a stall.
     awake_since: Moment,
-    /// When all groups are looked at: at the first deadline of any.
+    /// Time of the next scan of all groups, which is no later than the earliest deadline of any group.
     scan_at: Moment,
-    /// A scan came while it could not decide.
+    /// Whether a scan of all groups is due. It waits until this Controller is certain to be the leader.
     is_scan_pending: bool,
 }
 
 impl<R> Machine<R> {
-    /// With the content of the last [`Output::Save`], if there was one. `seed` should differ from start to start.
+    /// Creates the state machine. `file` is the content of the last [`Output::Save`], if any. `seed` should differ from
+    /// start to start.
     ///
     /// # Errors
-    /// The file is damaged, or of other members.
+    /// Fails if the file is corrupt or belongs to a group with other members.
     pub fn open(config: config::Controller, file: Option<&[u8]>, now: Moment, seed: u64) -> Result<Self, OpenError> {
         Ok(Machine {
             log: Log::open(&config, file, now, seed)?,
@@ -155,19 +157,21 @@ impl<R> Machine<R> {
         })
     }
 
-    /// Begins anew from its file. Changed keys stay, and a probe that is still under way is not taken for a later one.
+    /// Restarts from the state file. Keeps the changed configuration, and keeps the probe counter so that a probe in
+    /// progress is not mistaken for a later one.
     pub(super) fn reopen(&mut self, file: Option<&[u8]>, now: Moment, seed: u64) -> Result<(), OpenError> {
         *self = Machine { probe_count: self.probe_count, ..Machine::open(self.config.clone(), file, now, seed)? };
         Ok(())
     }
 
-    /// When a turn is due although nothing has happened.
+    /// Returns the time at which the next turn is due if no input arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
         self.log.next_deadline().min(self.scan_at)
     }
 
-    /// Takes in what has happened, decides if it leads, makes one entry of all changes, and lets out what is committed.
+    /// Runs one turn: handles the inputs, makes decisions if this Controller is the leader, appends all changes as one
+    /// entry, and emits the outputs whose entries are committed.
     pub fn turn(&mut self, now: Moment, inputs: Vec<Input<R>>, outputs: &mut Vec<Output<R>>) {
         if self.leadership.is_some() && now.since(self.now) > STALL_MILLIS {
             self.awake_since = now;
@@ -188,7 +192,8 @@ impl<R> Machine<R> {
             None => {
                 self.is_scan_pending = true;
                 self.dirty_groups.clear();
-                // A leader is sure again, or steps down, within an election time.
+                // A leader keeps its pending requests: within one election timeout it either confirms its leadership or
+                // steps down.
                 if self.leadership.is_none() {
                     self.reject_pending(outputs);
                 }
@@ -197,7 +202,7 @@ impl<R> Machine<R> {
         self.emit_outputs(outputs);
     }
 
-    /// What it knows now.
+    /// Returns the Controller's current status.
     #[must_use]
     pub fn status(&self, now: Moment) -> Status {
         let group_status = |group: &Group| GroupStatus {
@@ -258,7 +263,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// What any Controller answers; none when it is for the leader.
+    /// Handles a request that any Controller can serve. Returns `None` if the request needs the leader.
     fn handle_locally(&mut self, connection: u64, command: &Command) -> Result<Option<Command>, Error> {
         let mut response = Command::default();
         match command.code {
@@ -290,7 +295,7 @@ impl<R> Machine<R> {
             Err(errors) => return Output::Respond { reply, command: Error::from(errors).to_response() },
         };
         for config::Change { key, from, to, .. } in &changes {
-            tracing::info!(key, from, to, "the Controller's configuration is changed");
+            tracing::info!(key, from, to, "the Controller's configuration was changed");
         }
         (self.config, self.scan_at) = (config, self.now);
         match self.config.changes_file {
@@ -320,7 +325,8 @@ impl<R> Machine<R> {
         response
     }
 
-    /// Sends all who wait to the leader. What they have changed may yet be committed.
+    /// Rejects all waiting requests, redirecting them to the leader. Changes that they already made may still be
+    /// committed.
     pub(super) fn reject_pending(&mut self, outputs: &mut Vec<Output<R>>) {
         let leader = self.log.member().raft().leader().filter(|leader| leader.0 != self.config.me);
         let error =
@@ -347,7 +353,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// None unless it is sure to be the only leader.
+    /// Returns the context for elections, or `None` unless this Controller is certain to be the only leader.
     fn election_context(&self) -> Option<ElectionContext> {
         Some(ElectionContext {
             now: self.now,
@@ -358,7 +364,8 @@ impl<R> Machine<R> {
         })
     }
 
-    /// Requests come first, so that an operator's choice goes before the Controller's; leases last, so that they tell of every election.
+    /// Runs the leader's part of a turn. Requests come first, so that an operator's choice takes precedence over the
+    /// Controller's. Leases come last, so that their responses reflect every election.
     fn run_leader_turn(&mut self, context: ElectionContext, outputs: &mut Vec<Output<R>>) {
         let is_heartbeat = |(command, _): &(Command, R)| command.code == request::BROKER_HEARTBEAT;
         let (heartbeats, others): (Vec<_>, Vec<_>) = self.requests.drain(..).partition(is_heartbeat);
@@ -389,7 +396,8 @@ impl<R> Machine<R> {
             Ok(None) => return self.requests.push((command, reply)),
             Err(error) => error.to_response(),
         };
-        // A slow disk holds up the leases of no group but the one that has changed.
+        // A heartbeat response waits only for its own group's last change, so a slow disk does not delay the leases of
+        // other groups.
         let required_index = match self.liveness.groups.get(name).zip(self.leadership) {
             Some((liveness, (_, first))) if command.code == request::BROKER_HEARTBEAT => {
                 liveness.master_state.last_change_index.max(first)
@@ -399,12 +407,12 @@ impl<R> Machine<R> {
         self.awaiting_commit.push((required_index, Output::Respond { reply, command: response }));
     }
 
-    /// The entry that holds the groups as they are now, or will at the end of the turn.
+    /// Returns the index of the entry that holds the current state, or will hold it at the end of the turn.
     fn newest_index(&self) -> PhysicalOffset {
         self.log.end() + i64::from(self.has_changes)
     }
 
-    /// Makes a decision about one name, and sees to what follows from it.
+    /// Runs `decision` for one broker name, records any change, and notifies the replicas if their roles changed.
     fn decide<T>(
         &mut self,
         context: ElectionContext,
@@ -412,12 +420,12 @@ impl<R> Machine<R> {
         decision: impl FnOnce(&mut LeaderHandler<'_>) -> T,
     ) -> T {
         let (before, roles) = (self.log.groups.get(name).cloned(), self.roles(name));
-        let has_room = self.log.entry_bytes() < ENTRY_BYTES_MAX;
+        let has_capacity = self.log.entry_bytes() < ENTRY_BYTES_MAX;
         let result = decision(&mut LeaderHandler {
             groups: &mut self.log.groups,
             liveness: &mut self.liveness,
             context,
-            has_capacity: has_room,
+            has_capacity,
         });
         if self.log.groups.get(name) != before.as_ref() {
             self.has_changes = true;
@@ -430,13 +438,14 @@ impl<R> Machine<R> {
         result
     }
 
-    /// What replicas are told of at once: the master epoch, and whether the master is to hand over.
+    /// Returns the state whose changes trigger a notification: the master epoch, and whether the master must hand over.
     fn roles(&self, name: &str) -> (i32, bool) {
         let hands_over = self.liveness.groups.get(name).is_some_and(|liveness| liveness.master_state.is_handing_over);
         (self.log.groups.get(name).map_or(0, |group| group.master_epoch), hands_over)
     }
 
-    /// Java's brokers take their roles from a notice; ours send a heartbeat and take them from its answer.
+    /// Notifies the live replicas of a role change. Java brokers take their role from the notification; mqcontainer
+    /// brokers send a heartbeat and take their role from its response.
     fn notify(&mut self, name: &str) {
         let Some((group, liveness)) = self.log.groups.get(name).zip(self.liveness.groups.get(name)) else { return };
         let notifies_java = self.config.notifies && group.master.is_some() && !liveness.master_state.is_handing_over;
@@ -480,7 +489,7 @@ fn probe<R>(probe_count: &mut u64, address: &str, outputs: &mut Vec<Output<R>>) 
     ConnectionState::Probing(ProbeId(*probe_count))
 }
 
-/// Read as its handler reads it.
+/// Returns a request's broker name, decoded the same way as in the request's handler.
 fn broker_name(command: &Command) -> &str {
     ReplicaInfoRequest::decode(&command.ext).map_or("", |header| header.broker_name)
 }

@@ -1,18 +1,25 @@
-//! The Controller: watches the replicas of each broker name, and makes one that is in sync master when the master is gone.
+//! The Controller: monitors the replicas of each broker name, and elects an in-sync replica when the master fails.
 //!
 //! ```text
-//! port --> service (the shell) --Input--> machine --Output--> answers, the file, other Controllers, notices, probes
-//!                                            |
-//!            heartbeats --> liveness ---.    |    every Controller hears them; they are in no log
-//!            1001 .. 1013 --> requests --+-> election --> groups --> log (quorum::ReplicatedLog) <--> other Controllers
+//! port --> service (I/O) --Input--> machine --Output--> responses, state file, peers, notifications, probes
+//!                                      |
+//!      heartbeats --> liveness ----.   |    every Controller receives heartbeats; they are not replicated
+//!      1001 .. 1013 --> requests --+-> election --> groups --> log (quorum::ReplicatedLog) <--> other Controllers
 //! ```
 //!
-//! All that Controllers agree on is a few hundred bytes for each broker name and changes only when a broker comes or goes. So each entry of their log is
-//! a snapshot of all of it, and only the newest entry is kept: one file that does not grow with time, nothing to replay, one way to catch up.
+//! The replicated state is a few hundred bytes per broker name and changes only when a broker comes or goes. Each log
+//! entry is therefore a snapshot of the whole state, and only the newest entry is kept. The state file does not grow
+//! over time, nothing needs replaying, and followers have a single way to catch up.
 //!
-//! Invariants: nobody hears of a change before a majority has it on disk; only a leader that is sure to be the only one decides; a master epoch has one
-//! master; a master with a lease is replaced only when the lease is over, it has given up its epoch, or its process has ended for certain.
-//! All is pure but `service`, `calls`, `folder` and `java_log`. Must not know: brokers' insides, stores.
+//! Invariants:
+//! - A change becomes visible only after a majority has it on disk.
+//! - Only a leader that is certain to be the only leader makes decisions.
+//! - A master epoch has one master.
+//! - A master with a lease is replaced only when the lease has expired, the master has given up its epoch, or its
+//!   process has certainly ended.
+//!
+//! All modules are pure except `service`, `outbound`, `storage` and `java_log`. The Controller must not depend on
+//! broker internals or stores.
 
 mod election;
 mod error;

@@ -1,4 +1,4 @@
-//! A Controller's own connections: to other Controllers, and to brokers.
+//! A Controller's outbound connections to other Controllers and to brokers.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -11,16 +11,19 @@ use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::remoting::{CallError, Client};
 
-/// How long a connection or an answer may take.
+/// Timeout for connecting and for receiving a response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pauses before the attempts of a probe: a process that is killed closes its connections and its port one after the other.
+/// Delay before each attempt of a probe. Several attempts are needed because a killed process does not close its
+/// connections and its listening port at the same instant.
 const PROBE_DELAYS_MILLIS: [u64; 5] = [0, 10, 40, 150, 500];
 
-/// Addresses that are remembered; beyond that all are tried anew.
+/// Maximum number of remembered addresses. At the limit, all are forgotten and checked again.
 const REACHABLE_MAX: usize = 65_536;
 
-/// Brokers' addresses that have accepted a connection from here (true), or are being tried. One behind a port mapping may refuse all its life.
+/// Broker addresses that have accepted a connection from this Controller (true) or are being checked (false). A broker
+/// behind a port mapping may always refuse connections, so a refusal proves nothing unless the address was reachable
+/// before.
 #[derive(Clone, Default)]
 pub(super) struct ReachableBrokers(Arc<Mutex<BTreeMap<String, bool>>>);
 
@@ -29,7 +32,7 @@ impl ReachableBrokers {
         self.lock().get(address) == Some(&true)
     }
 
-    /// An attempt to connect, unless one has succeeded or is under way.
+    /// Returns a future that tries to connect, or `None` if an attempt has succeeded or is in progress.
     pub(super) fn check_once(&self, address: &str) -> Option<impl Future<Output = ()> + use<>> {
         let mut addresses = self.lock();
         if addresses.contains_key(address) {
@@ -54,7 +57,7 @@ impl ReachableBrokers {
     }
 }
 
-/// Sends what is for one other Controller, in order, until nothing more can come.
+/// Sends the queued messages to one other Controller, in order, until the queue is closed.
 pub(super) async fn run_peer_sender(client: Client, address: String, mut queue: Receiver<Command>) {
     let (mut batch, mut was_failing) = (Vec::new(), false);
     while queue.recv_many(&mut batch, usize::MAX).await > 0 {
@@ -68,19 +71,20 @@ pub(super) async fn run_peer_sender(client: Client, address: String, mut queue: 
                 Err(_) => Some("no connection".to_owned()),
             };
         match (&failure, was_failing) {
-            (Some(reason), false) => tracing::warn!(address, reason, "another Controller is not reached"),
-            (None, true) => tracing::info!(address, "another Controller is reached again"),
+            (Some(reason), false) => tracing::warn!(address, reason, "another Controller is unreachable"),
+            (None, true) => tracing::info!(address, "another Controller is reachable again"),
             _ => {}
         }
         was_failing = failure.is_some();
         if was_failing {
-            // After a partition TCP would keep still for as long again.
-            client.forget(&address, "no answer from a Controller");
+            // Reconnect, because after a partition TCP's retransmission backoff could stall the old connection for as
+            // long as the partition lasted.
+            client.forget(&address, "no response from a Controller");
         }
     }
 }
 
-/// Only the last one is answered, which shows that the connection lives.
+/// Sends a batch of messages. Only the last one gets a response, which shows that the connection works.
 async fn send_batch(client: &Client, address: &str, mut batch: Vec<Command>) -> Result<Command, CallError> {
     let last = batch.pop().unwrap_or_default();
     for command in batch {
@@ -89,15 +93,15 @@ async fn send_batch(client: &Client, address: &str, mut batch: Vec<Command>) -> 
     client.call(address, last, CALL_TIMEOUT).await
 }
 
-/// A broker that misses it asks by itself a little later.
+/// Sends a role notification to a broker. A broker that misses it queries the Controller a little later.
 pub(super) async fn notify_broker(client: Client, address: String, command: Command) {
     if let Err(error) = client.oneway(&address, command).await {
-        tracing::info!(address, %error, "a broker was not told of its role");
-        client.forget(&address, "a notice was not sent");
+        tracing::info!(address, %error, "failed to notify a broker of its role");
+        client.forget(&address, "a role notification could not be sent");
     }
 }
 
-/// Whether the host says that nobody listens there.
+/// Probes `address` and returns whether it refuses connections.
 pub(super) async fn is_connection_refused(address: &str) -> bool {
     for delay in PROBE_DELAYS_MILLIS {
         tokio::time::sleep(Duration::from_millis(delay)).await;

@@ -1,4 +1,5 @@
-//! What Controllers say to each other. Their files give them one port each, so it travels as requests of that port; any of it may be lost or late.
+//! Messages between Controllers. Each Controller is configured with only one port, so the messages travel as remoting
+//! requests on that port. Any message may be lost or delayed.
 
 use bytes::Bytes;
 
@@ -21,9 +22,9 @@ pub(super) enum Payload {
 #[derive(Debug)]
 pub(super) struct PeerMessage {
     pub(super) from: MemberId,
-    /// The entry on the sender's disk.
+    /// Position of the entry on the sender's disk.
     pub(super) saved: LogEnd,
-    /// Since the sender last heard a leader, or was one.
+    /// Time since the sender last had contact with a leader or was the leader.
     pub(super) leaderless_millis: i64,
     pub(super) payload: Payload,
 }
@@ -46,7 +47,8 @@ impl PeerMessage {
         command
     }
 
-    /// Only what another member of its group says to this one.
+    /// Decodes a message. Rejects it unless it comes from another member of the group and is addressed to this
+    /// Controller.
     pub(super) fn decode(command: &Command, config: &config::Controller) -> Result<PeerMessage, Error> {
         let header = PeerHeader::decode(&command.ext)?;
         let is_for_me = header.group == config.group && header.to == i64::from(config.me) && header.from != header.to;

@@ -1,4 +1,4 @@
-//! The requests that only the leader answers. Java: `ControllerRequestProcessor`, `ReplicasInfoManager`.
+//! Handlers for the requests that only the leader serves. Java: `ControllerRequestProcessor`, `ReplicasInfoManager`.
 
 use super::election::{Election, ElectionContext};
 use super::error::Error;
@@ -19,20 +19,20 @@ use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json::{from_java, to_java};
 
-/// The ids of replicas; 0 is what clients call whichever of them is master.
+/// Valid replica ids. Id 0 is reserved, because clients use it for whichever replica is master.
 const REPLICA_IDS: std::ops::RangeInclusive<i64> = 1..=i32::MAX as i64;
 
-/// What a leader decides with. A request changes no group but that of its `brokerName`.
+/// The state on which the leader handles a request. A request changes only the group named by its `brokerName`.
 pub(super) struct LeaderHandler<'a> {
     pub(super) groups: &'a mut Groups,
     pub(super) liveness: &'a mut Liveness,
     pub(super) context: ElectionContext,
-    /// Whether an entry may become longer.
+    /// Whether the log entry is below its size limit, so that replicas may be added.
     pub(super) has_capacity: bool,
 }
 
 impl LeaderHandler<'_> {
-    /// None when the request is to be put again later.
+    /// Handles a request. Returns `None` if the request must wait and be handled again in a later turn.
     pub(super) fn handle(&mut self, command: &Command) -> Result<Option<Command>, Error> {
         let ext = &command.ext;
         let response = match command.code {
@@ -97,7 +97,7 @@ impl LeaderHandler<'_> {
         if let Some(holder) = group.and_then(|group| group.replica(id)) {
             return if holder.check_code == check_code { Ok(response) } else { Err(Error::IdTaken(id)) };
         }
-        // Ours apply again for the ids that they have when the Controllers have lost their files.
+        // mqcontainer brokers apply again for their existing ids if the Controllers have lost their files.
         let may_create_group =
             id == *REPLICA_IDS.start() || is_native || self.liveness.is_alive(broker_name, id, self.context.now);
         if !REPLICA_IDS.contains(&id) || group.is_none() && !may_create_group {
@@ -127,7 +127,8 @@ impl LeaderHandler<'_> {
         Ok(response)
     }
 
-    /// With `fences` the set may stay the same, and members may stay in it that are away.
+    /// Changes the SyncStateSet. If `fences` is set, the new set may equal the old one and may keep members that are
+    /// offline.
     fn alter_sync_state_set(
         &mut self,
         request: &AlterSyncStateSetRequest<'_>,
@@ -141,7 +142,7 @@ impl LeaderHandler<'_> {
         ids.sort();
         ids.dedup();
         if ids == group.in_sync && !fences {
-            return Err(Error::NotAltered("it is that already"));
+            return Err(Error::NotAltered("it already has these members"));
         }
         if group.master_id() != Some(master) {
             return Err(Error::NotMaster(master));
@@ -183,7 +184,7 @@ impl LeaderHandler<'_> {
         if group.master_epoch == before {
             liveness.elections.same_master += 1;
             response.code = response::CONTROLLER_MASTER_STILL_EXIST;
-            response.remark = Some(format!("replica {master} is master of {} and stays so", group.name));
+            response.remark = Some(format!("replica {master} remains the master of {}", group.name));
         } else {
             let broker_addrs = group.replicas.iter().map(|replica| (replica.id, replica.address.clone())).collect();
             let (broker_name, cluster) = (group.name.clone(), group.cluster.clone());
@@ -216,7 +217,8 @@ impl LeaderHandler<'_> {
         Command { body: to_java(&all).into(), ..Command::default() }
     }
 
-    /// Java forgets the whole group when living replicas may be cleaned, whichever are named; here the others stay.
+    /// Removes replicas from a group. If live replicas may be cleaned, Java removes the whole group regardless of which
+    /// replicas are named; this implementation keeps the others.
     fn clean_broker_data(&mut self, request: &CleanBrokerDataRequest<'_>) -> Result<Command, Error> {
         let name = request.broker_name;
         let Election { group, liveness, context } =

@@ -1,4 +1,4 @@
-//! The shell: one task gives the machine its turns and carries out what it says.
+//! The Controller's I/O layer: one task runs the state machine's turns and carries out its outputs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,32 +23,33 @@ use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::Moment;
 use crate::remoting::{Client, Connection, ReplySlot, Request, Service, Transport};
 
-/// Inputs that may wait for a turn; further requests are answered with SYSTEM_BUSY.
+/// Maximum number of inputs waiting for a turn. Further requests are rejected with SYSTEM_BUSY.
 const WAITING_MAX: usize = 16_384;
-/// Inputs of one turn.
+/// Maximum number of inputs in one turn.
 const BATCH_MAX: usize = 256;
-/// Requests that may wait for one other Controller; further ones are dropped, as Raft says everything again.
+/// Maximum number of messages queued for one other Controller. Further ones are dropped, which is safe because Raft
+/// retransmits.
 const PEER_QUEUE_MAX: usize = 32;
-/// Changes of the configuration that may wait for the disk.
+/// Maximum number of configuration changes waiting to be written to disk.
 const CHANGES_MAX: usize = 16;
-/// From a panic to the next start.
+/// Delay between a panic and the restart of the state machine.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// A running Controller; serves any number of ports.
 #[derive(Clone)]
 pub struct Handle {
-    /// Others than its task only look.
+    /// The state machine. Only the Controller's task modifies it.
     machine: Arc<Mutex<Machine<ReplySlot>>>,
     mailbox: Sender<Input<ReplySlot>>,
-    /// From a panic until it has started again.
+    /// True from a panic until the state machine has restarted.
     has_failed: Arc<AtomicBool>,
     env: Env,
 }
 
-/// Reads the Controller's file and starts its task. The port is bound by whoever starts the process.
+/// Reads the Controller's state file and starts its task. The caller binds the port.
 ///
 /// # Errors
-/// [`OpenError`].
+/// Returns an [`OpenError`] if the stored state cannot be opened.
 pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Transport>) -> Result<Handle, OpenError> {
     let env = Env { tasks: env.tasks.child(), ..env.clone() };
     let (share, disk, owned_config) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.clone());
@@ -85,19 +86,20 @@ pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Trans
 }
 
 impl Handle {
-    /// Ends it. Its port is closed afterwards, which tells the others that they need not wait for it.
+    /// Stops the Controller. The caller closes its port afterwards, which tells the other Controllers not to wait for
+    /// it.
     pub async fn stop(&self) {
         self.env.tasks.cancel();
         self.env.tasks.ended().await;
     }
 
-    /// False after [`Handle::stop`], and from a panic until it has started again.
+    /// Returns false after [`Handle::stop`], and between a panic and the restart.
     #[must_use]
     pub fn is_running(&self) -> bool {
         !self.mailbox.is_closed() && !self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// What it knows now.
+    /// Returns the Controller's current status.
     #[must_use]
     pub fn status(&self) -> Status {
         self.machine().status(self.now())
@@ -121,7 +123,7 @@ impl Service for Handle {
     }
 
     fn closed(&self, connection: &Connection) {
-        // Without this news a master is replaced when its lease is over.
+        // If this input is dropped, a dead master is still replaced when its lease expires.
         let _full = self.mailbox.try_send(Input::Closed { connection: connection.id().0 });
     }
 }
@@ -130,7 +132,7 @@ struct ControllerTask {
     handle: Handle,
     owner: Arc<str>,
     client: Client,
-    /// By address.
+    /// Send queues of the other Controllers, keyed by address.
     peers: BTreeMap<String, Sender<Command>>,
     reachable: ReachableBrokers,
     share: PoolShare,
@@ -159,16 +161,16 @@ impl ControllerTask {
             while let Ok(delay) = catch_unwind(AssertUnwindSafe(|| self.turn(std::mem::take(&mut inputs)))) {
                 let _timed_out = tokio::time::timeout(delay, receiver.recv_many(&mut inputs, BATCH_MAX)).await;
             }
-            tracing::error!("the Controller has panicked, and starts again from its file");
+            tracing::error!("the Controller panicked and restarts from its state file");
             self.handle.has_failed.store(true, Ordering::Relaxed);
             while let Err(reason) = self.restart(receiver).await {
-                tracing::error!(reason, "the Controller cannot start again, and keeps trying");
+                tracing::error!(reason, "the Controller cannot restart, and keeps trying");
             }
             self.handle.has_failed.store(false, Ordering::Relaxed);
         }
     }
 
-    /// Returns how long the next one can wait.
+    /// Runs one turn and returns the time until the next one is due.
     fn turn(&mut self, inputs: Vec<Input<ReplySlot>>) -> Duration {
         self.is_saving &= !inputs.iter().any(|input| matches!(input, Input::Saved(_)));
         inputs.iter().for_each(|input| self.check_reachability(input));
@@ -178,7 +180,8 @@ impl ControllerTask {
         Duration::from_millis(self.handle.machine().next_deadline().since(self.handle.now()).max(1).unsigned_abs())
     }
 
-    /// To the others this is a restart of its process. The file is read when the last write of the old machine has ended.
+    /// Restarts the state machine after a panic; other Controllers see this as a process restart. The state file is
+    /// read only after the old machine's last write has finished.
     async fn restart(&mut self, receiver: &mut Receiver<Input<ReplySlot>>) -> Result<(), String> {
         let mut delay = pin!(tokio::time::sleep(RESTART_DELAY));
         loop {
@@ -224,7 +227,8 @@ impl ControllerTask {
             {
                 tracing::info!(
                     address,
-                    "a broker that was never reached from here has hung up: it counts as alive until its timeout"
+                    "a broker that was never reachable from this Controller has disconnected; it counts as alive \
+                     until its heartbeat timeout"
                 );
             }
             Output::Probe { address, probe } => {
@@ -238,13 +242,15 @@ impl ControllerTask {
             Output::Save { content } => self.save(content),
             Output::Reconfigured { reply, changes } => match self.changes.try_reserve() {
                 Ok(permit) => permit.send((changes, reply)),
-                Err(_) => reply
-                    .respond(Error::NotPersisted("earlier changes still wait for the disk".to_owned()).to_response()),
+                Err(_) => reply.respond(
+                    Error::NotPersisted("earlier changes are still waiting for the disk".to_owned()).to_response(),
+                ),
             },
         }
     }
 
-    /// A stop waits for it, and the folder stays locked until it has ended.
+    /// Writes the state file in the background. Shutdown waits for the write, and the directory stays locked until it
+    /// finishes.
     fn save(&mut self, content: Vec<u8>) {
         self.is_saving = true;
         let (Handle { mailbox, env, .. }, share) = (self.handle.clone(), self.share.clone());
@@ -259,7 +265,7 @@ impl ControllerTask {
         }));
     }
 
-    /// A task that ends with the Controller.
+    /// Spawns a task that is cancelled when the Controller stops.
     fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
         let tasks = self.handle.env.tasks.clone();
         drop(self.handle.env.tasks.spawn(TaskKind::Controller, &self.owner, async move {
@@ -271,13 +277,14 @@ impl ControllerTask {
     }
 }
 
-/// One after the other, so that the last change of a key stays.
+/// Writes configuration changes to disk one at a time, so that the last change of a key wins.
 async fn run_config_writer(
     share: PoolShare,
     disk: Arc<dyn Disk>,
     mut receiver: Receiver<(Vec<config::Change>, ReplySlot)>,
 ) {
-    // Who repeats a command that was not kept changes nothing any more, and still wants it written.
+    // Failed changes are kept for the next write. Repeating the failed command changes nothing in memory, but the
+    // operator still expects it to be persisted.
     let mut unwritten: Vec<config::Change> = Vec::new();
     while let Some((changes, reply)) = receiver.recv().await {
         unwritten.retain(|old| changes.iter().all(|new| new.key != old.key));

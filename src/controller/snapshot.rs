@@ -1,7 +1,7 @@
-//! An entry of the Controllers' log, and the file that holds the newest one.
+//! Format of an entry in the Controllers' log, and of the state file that holds the newest entry.
 //!
 //! ```text
-//! term=7 ... crc=...          what Raft must not forget (raft::HardState)
+//! term=7 ... crc=...          Raft's persistent state (raft::HardState)
 //!                             an empty line
 //! 1234567890                  CRC-32 of the next line
 //! [7,42,[{"name":...},...]]   term and index of the entry, then every group
@@ -15,10 +15,11 @@ use crate::protocol::json::{from_java, to_java};
 use crate::protocol::raft::{LogEnd, Term};
 use crate::raft::HardState;
 
-/// All groups as of one entry, encoded.
+/// The encoded state of all groups as of one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Snapshot {
-    /// An entry counts as one byte of the log, so its index is where the log ends.
+    /// Term and index of the entry. Raft works with byte offsets and each entry counts as one byte, so the index is
+    /// also the log's end offset.
     pub(super) position: LogEnd,
     pub(super) bytes: Bytes,
 }
@@ -32,7 +33,7 @@ impl Snapshot {
     pub(super) fn decode(bytes: &[u8]) -> Result<(Snapshot, Groups), String> {
         let (term, index, groups): (i32, i64, Vec<Group>) = from_java(bytes).map_err(|error| error.to_string())?;
         if term < 0 || !(0..i64::MAX / 2).contains(&index) {
-            return Err(format!("no log has an entry {index} of term {term}"));
+            return Err(format!("entry {index} of term {term} is out of range"));
         }
         let position = LogEnd { epoch: Term(term), end: PhysicalOffset(index) };
         let groups = groups.into_iter().map(|group| (group.name.clone(), group)).collect();
@@ -45,9 +46,9 @@ impl Snapshot {
     }
 
     pub(super) fn from_file(content: &[u8]) -> Result<(HardState, Snapshot, Groups), String> {
-        let text = std::str::from_utf8(content).map_err(|_| "not a text")?;
-        let (hard_state, rest) = text.split_once("\n\n").ok_or("cut short")?;
-        let (crc, entry) = rest.split_once('\n').ok_or("cut short")?;
+        let text = std::str::from_utf8(content).map_err(|_| "not UTF-8 text")?;
+        let (hard_state, rest) = text.split_once("\n\n").ok_or("truncated")?;
+        let (crc, entry) = rest.split_once('\n').ok_or("truncated")?;
         if crc.parse() != Ok(crc32fast::hash(entry.as_bytes())) {
             return Err("the CRC does not match".to_owned());
         }

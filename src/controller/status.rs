@@ -1,28 +1,29 @@
-//! What a Controller shows of itself.
+//! Status and statistics of a Controller.
 
 use crate::quorum::RaftStatus;
 
-/// Upper bounds of the times from an entry to its commit.
+/// Upper bounds of the histogram buckets for the time between appending an entry and committing it.
 pub const COMMIT_BOUNDS_MILLIS: [u64; 13] = [1, 3, 5, 10, 30, 50, 100, 300, 500, 1_000, 3_000, 5_000, 10_000];
 
-/// One Controller at one moment.
+/// The status of one Controller at a point in time.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// Its part among the Controllers.
+    /// The Controller's Raft role, term and leader.
     pub raft: RaftStatus,
-    /// It began without a file and has not copied its leader's yet; until then its vote counts only with everybody's.
+    /// Whether the Controller started without a state file and has not yet copied the leader's. Meanwhile its vote
+    /// counts only in a unanimous election.
     pub is_catching_up: bool,
-    /// Why it cannot write its file.
+    /// The last write error, while the state file cannot be written.
     pub disk_error: Option<String>,
-    /// Length of that file.
+    /// Size of the state file in bytes.
     pub file_bytes: usize,
-    /// The entries that it has made.
+    /// Statistics of the entries that this Controller appended.
     pub appends: AppendStats,
-    /// The broker names, as of its newest entry.
+    /// The broker groups as of the newest entry.
     pub groups: Vec<GroupStatus>,
 }
 
-/// The brokers of one name.
+/// The status of the replicas that share one broker name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
     /// `brokerClusterName`.
@@ -31,37 +32,37 @@ pub struct GroupStatus {
     pub name: String,
     /// Id of the master.
     pub master: Option<i64>,
-    /// Its address.
+    /// Address of the master.
     pub master_address: Option<String>,
-    /// Rises with every election, and when the group loses its master.
+    /// The master epoch, which increases with every election and whenever the group loses its master.
     pub master_epoch: i32,
     /// The SyncStateSet.
     pub in_sync: Vec<i64>,
     /// The replicas whose heartbeats reach this Controller.
     pub alive: Vec<i64>,
-    /// Those that this Controller has held.
+    /// Counts of the elections that this Controller has run for the group.
     pub elections: ElectionCounts,
 }
 
-/// Elections by their result.
+/// Election counts by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ElectionCounts {
-    /// Somebody was elected.
+    /// Elections that chose a master.
     pub new_master: u64,
-    /// The master was alive.
+    /// Election requests that changed nothing because the master was alive.
     pub same_master: u64,
-    /// Nobody could take over.
+    /// Elections in which no replica could take over.
     pub without_master: u64,
 }
 
-/// Entries by what became of them.
+/// Counts of appended entries by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AppendStats {
-    /// Committed ones by [`COMMIT_BOUNDS_MILLIS`], and those that took longer.
+    /// Committed entries per bucket of [`COMMIT_BOUNDS_MILLIS`]. The last element counts those that took longer.
     pub committed: [u64; COMMIT_BOUNDS_MILLIS.len() + 1],
-    /// Their times together.
+    /// Sum of the commit latencies.
     pub total_millis: u64,
-    /// Those that were not committed when it stepped down.
+    /// Entries that were still uncommitted when this Controller stepped down.
     pub abandoned: u64,
 }
 

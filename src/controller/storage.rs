@@ -1,9 +1,9 @@
-//! A Controller's files. Everything here blocks.
+//! A Controller's files on disk. All functions in this module block.
 //!
 //! ```text
-//! controllerStorePath/controller-n0/state      its file (snapshot.rs)
-//!                                   imported   Java's log was read once; by now it is out of date
-//!                     dledger-n0/data/         Java's log, never written here
+//! controllerStorePath/controller-n0/state      the state file (snapshot.rs)
+//!                                   imported   marks the Java log as already imported, and thus outdated
+//!                     dledger-n0/data/         a Java Controller's log, which is only read
 //! ```
 
 use std::io;
@@ -18,13 +18,13 @@ use crate::env::{Disk, LockGuard};
 use crate::protocol::raft::Term;
 use crate::raft::HardState;
 
-/// Terms that are passed over after Java's: another member's log may have a few more.
+/// Number of terms skipped after the last term of the Java log, because another member's log may have a few more.
 const TERMS_SKIPPED: i32 = 1_000;
 
-/// A folder that is this Controller's.
+/// The Controller's directory, locked against other users.
 pub(super) struct LockedDir {
     pub(super) lock: Arc<dyn LockGuard>,
-    /// Of its file, unless it is new.
+    /// Content of the state file, or `None` for a new Controller.
     pub(super) content: Option<Vec<u8>>,
 }
 
@@ -34,7 +34,9 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Locke
     let dir_error = |source| OpenError::Directory { path: dir.to_owned(), source };
     disk.create_dir(dir).and_then(|()| disk.sync_dir(&config.store)).map_err(dir_error)?;
     let lock = disk.lock_dir(dir).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => dir_error(io::Error::other("a Controller of the same id runs there")),
+        io::ErrorKind::WouldBlock => {
+            dir_error(io::Error::other("a Controller with the same id is using this directory"))
+        }
         _ => dir_error(error),
     })?;
     let mut content = read(disk, &file).map_err(dir_error)?;
@@ -49,14 +51,14 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Locke
                 ..initial_hard_state(config)
             };
             disk.replace(&file, content.insert(snapshot.to_file(&hard_state)), None).map_err(dir_error)?;
-            tracing::info!(from = %java_log_dir.display(), entries = %snapshot.position.end, "the log of Java's Controller is taken over");
+            tracing::info!(from = %java_log_dir.display(), entries = %snapshot.position.end, "imported the log of a Java Controller");
         }
         disk.replace(&imported, &[], None).map_err(dir_error)?;
     }
     Ok(LockedDir { lock: lock.into(), content })
 }
 
-/// None if there is no such file.
+/// Reads a file. Returns `None` if it does not exist.
 pub(super) fn read(disk: &dyn Disk, file: &Path) -> io::Result<Option<Vec<u8>>> {
     match disk.read(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -64,7 +66,7 @@ pub(super) fn read(disk: &dyn Disk, file: &Path) -> io::Result<Option<Vec<u8>>> 
     }
 }
 
-/// Puts changed keys into `configStorePath`; its other lines stay.
+/// Writes the changed keys to `configStorePath`, keeping its other lines.
 pub(super) fn persist_config_changes(disk: &dyn Disk, changes: &[config::Change]) -> io::Result<()> {
     let Some(file) = changes.first().and_then(|change| change.file.as_deref()) else { return Ok(()) };
     let before = read(disk, file)?.unwrap_or_default();

@@ -1,9 +1,11 @@
-//! How much one broker takes on before it says "busy".
+//! Admission control: limits on a broker's requests in flight, beyond which it responds with `SYSTEM_BUSY`.
+//!
+//! A lane is a class of requests: send, fetch or control. Three limits apply to each lane:
 //!
 //! ```text
-//! a lane's own limit         what one broker may have in flight, by kind of request
-//! its share of the process   brokers whose disks hang leave room for others (`Transport::set_lane_count`)
-//! the peer's own requests    likewise within a lane, so that one client leaves room for others
+//! the lane's own limit       caps what one broker has in flight
+//! its share of the process   keeps brokers with hung disks from starving others (`Transport::set_lane_count`)
+//! a connection's share       keeps one client from starving the others in the lane
 //! ```
 
 use std::sync::Arc;
@@ -18,8 +20,10 @@ use crate::remoting::{Connection, Gate, Request, RequestOutcome, Service, Ticket
 
 use super::latency::{Latencies, Rpc};
 
-/// How many times what it leaves to others a peer may have in a lane. Pulls are held for many seconds, and those of a peer that does not read
-/// its answers for longer. A single producer may use nearly all there is, for it waits for the disk only.
+/// Returns how many times the lane's remaining capacity one connection may occupy.
+///
+/// The factor is low for pulls, which are held for many seconds, and longer if the client does not read its responses.
+/// A single producer may use nearly the whole lane, because sends wait only for the disk.
 fn peer_share_factor(lane: Lane) -> usize {
     match lane {
         Lane::Fetch => 1,
@@ -27,18 +31,18 @@ fn peer_share_factor(lane: Lane) -> usize {
     }
 }
 
-/// What a lane holds at most: requests that are not answered yet.
+/// Limits on the requests in flight in one lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneLimits {
-    /// Requests.
+    /// Maximum number of requests.
     pub requests: usize,
-    /// Bytes of their frames.
+    /// Maximum total size of their frames, in bytes.
     pub bytes: usize,
 }
 
 impl LaneLimits {
-    /// Whether a peer with `own` requests has more than `times` what is left: several greedy ones share what there is, and there is
-    /// always room for one more.
+    /// Returns whether `peer_requests` requests of `bytes` each exceed `factor` times this remaining capacity. Greedy
+    /// connections thus share the lane, and a connection's first request never exceeds its share.
     fn is_exceeded_by_peer(self, peer_requests: usize, bytes: usize, factor: usize) -> bool {
         peer_requests > 1
             && (peer_requests > self.requests.saturating_mul(factor)
@@ -76,12 +80,12 @@ struct LaneUsage {
     refused: AtomicUsize,
 }
 
-/// Is told of each answered request and how long it took.
+/// Callback that receives each completed request and its latency.
 type Observer = Box<dyn Fn(Rpc, Duration) + Send + Sync>;
 
-/// Counts and times the requests of one broker, over all its ports, from arrival to answer.
+/// Counts and times the requests of one broker, across all its ports, from arrival to response.
 pub struct Admission {
-    /// Whose table says which lane a request takes.
+    /// The kind of port, whose request table assigns each request code to a lane.
     port: Port,
     lanes: [LaneUsage; Lane::ALL.len()],
     latencies: Latencies,
@@ -90,13 +94,14 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Nothing in flight.
+    /// Creates an admission control with no requests in flight.
     #[must_use]
     pub fn new(port: Port, limits: AdmissionLimits, clock: Arc<dyn Clock>) -> Arc<Admission> {
         Admission::with_observer(port, limits, clock, None)
     }
 
-    /// With an observer, latencies go to it instead of into [`Admission::latencies`].
+    /// Creates an admission control that reports latencies to `observer`, if given, instead of
+    /// [`Admission::latencies`].
     #[must_use]
     pub fn with_observer(
         port: Port,
@@ -114,27 +119,28 @@ impl Admission {
         Arc::new(Admission { port, lanes, latencies: Latencies::default(), observer, clock })
     }
 
-    /// Requests of a lane that are not answered yet, and their bytes.
+    /// Returns the number and total bytes of a lane's requests in flight.
     #[must_use]
     pub fn in_flight(&self, lane: Lane) -> (usize, usize) {
         let lane = &self.lanes[lane as usize];
         (lane.requests.load(Ordering::Relaxed), lane.bytes.load(Ordering::Relaxed))
     }
 
-    /// Requests of a lane that were answered with SYSTEM_BUSY.
+    /// Returns the number of a lane's requests that were rejected with `SYSTEM_BUSY`.
     #[must_use]
     pub fn refused(&self, lane: Lane) -> usize {
         self.lanes[lane as usize].refused.load(Ordering::Relaxed)
     }
 
-    /// How long requests took.
+    /// Returns the request latency histograms.
     #[must_use]
     pub fn latencies(&self) -> &Latencies {
         &self.latencies
     }
 
-    /// Counts a request in, or says why not. A single request is let in however big it is, so that none is refused for ever. `own` are the
-    /// requests that its peer has in flight with this one, `share` the bytes that one lane may hold now.
+    /// Admits and counts a request, or returns the remark for its rejection. An empty lane admits a request of any
+    /// size, so that none is rejected forever. `peer_requests` is the number of requests in flight on its connection,
+    /// including this one. `share` is the number of bytes that one lane may currently hold.
     fn try_admit(&self, lane: Lane, bytes: usize, peer_requests: usize, share: usize) -> Result<(), String> {
         let usage = &self.lanes[lane as usize];
         let LaneLimits { requests: requests_max, bytes: bytes_max } = usage.limits;
@@ -149,11 +155,13 @@ impl Admission {
             format!("the broker holds {held} bytes of {label} requests in flight, limit {bytes_max}")
         } else if requests > 0 && held > share {
             format!(
-                "the broker holds {held} bytes of {label} requests in flight, and its share of the process is {share} now"
+                "the broker holds {held} bytes of {label} requests in flight, and its share of the process is \
+                 {share} now"
             )
         } else if remaining.is_exceeded_by_peer(peer_requests, bytes, peer_share_factor(lane)) {
             format!(
-                "this connection has {peer_requests} requests in flight, and there is room for fewer {label} requests than that"
+                "this connection has {peer_requests} requests in flight, and there is room for fewer {label} \
+                 requests than that"
             )
         } else {
             return Ok(());
@@ -167,7 +175,7 @@ impl Admission {
         let lane = &self.lanes[lane];
         let requests = lane.requests.fetch_sub(1, Ordering::Relaxed);
         let held = lane.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        assert!(requests > 0 && held >= bytes, "a request leaves that had not entered");
+        assert!(requests > 0 && held >= bytes, "released a request that was not admitted");
     }
 }
 
@@ -183,7 +191,7 @@ impl Gate for Admission {
     }
 }
 
-/// A service behind an admission: what does not fit is answered with code 2 and never reaches it.
+/// Wraps a service with admission control. Rejected requests get `SYSTEM_BUSY` and never reach the service.
 pub(super) struct AdmissionService {
     pub(super) admission: Arc<Admission>,
     pub(super) service: Arc<dyn Service>,
@@ -224,7 +232,7 @@ mod tests {
         control: LaneLimits { requests: 1, bytes: 100 },
     };
 
-    /// The share of a broker that is alone.
+    /// A byte share that is large enough never to be the limit.
     const FULL_SHARE: usize = 1 << 30;
 
     fn check(admission: &Admission, lane: Lane, bytes: usize, expected: Result<(), &str>) {
@@ -268,7 +276,7 @@ mod tests {
         assert_eq!(admission.in_flight(Lane::Send), (2, 100));
     }
 
-    /// Peers that pull without end, one after the other: how many pulls each gets in.
+    /// Lets each peer in turn send pulls until one is rejected, and returns how many were admitted for each.
     fn admitted_pulls_per_peer(peers: usize) -> Vec<usize> {
         let fetch = LaneLimits { requests: 1_000, bytes: 100_000 };
         let admission = Admission::new(Port::Broker, AdmissionLimits { fetch, ..LIMITS }, Arc::new(SystemClock::new()));

@@ -1,4 +1,4 @@
-//! How long the requests of one broker took, from arrival to answer (Java: `rocketmq_rpc_latency`).
+//! Request latencies of one broker, from arrival to response (Java: `rocketmq_rpc_latency`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,14 +9,15 @@ use crate::protocol::codes::{self, response};
 use crate::protocol::requests::{Port, Requirement};
 use crate::remoting::RequestOutcome;
 
-/// Upper bounds of the buckets in microseconds: Java's, and more where sends really are. One more bucket takes what is longer.
+/// Upper bounds of the buckets in microseconds: Java's bounds, plus more in the range of typical send latencies. A
+/// final bucket counts longer requests.
 pub const LATENCY_BOUNDS_MICROS: [u64; 15] = [
     250, 500, 1_000, 3_000, 5_000, 7_000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000, 1_000_000, 2_000_000,
     3_000_000,
 ];
 
-/// Why sends are refused, by the code of the answer; [`OTHER_REFUSAL`] for any other. A message that is stored, and not as safe in time as it was to
-/// be, is not refused.
+/// Maps response codes to the reason label of a rejected send; any other code maps to [`OTHER_REFUSAL`]. A send that
+/// was stored but not flushed or replicated in time does not count as rejected.
 const REFUSALS: [(&str, &[i32]); 5] = [
     ("busy", &[response::SYSTEM_BUSY]),
     ("not_available", &[response::SERVICE_NOT_AVAILABLE]),
@@ -28,36 +29,36 @@ const OTHER_REFUSAL: &str = "failed";
 const STORED_CODES: [i32; 4] =
     [response::SUCCESS, response::FLUSH_DISK_TIMEOUT, response::SLAVE_NOT_AVAILABLE, response::FLUSH_SLAVE_TIMEOUT];
 
-/// Stands for every code that is in no table of Java's.
+/// Placeholder for any request or response code that Java does not define.
 const UNKNOWN_CODE: i32 = -1;
 
-/// What requests are told apart by. Codes Java does not know count as one, so the number of cells is bounded by the tables of
-/// `protocol::codes` whatever peers send.
+/// The key of a latency histogram. All codes unknown to Java share one value, so the tables in `protocol::codes` bound
+/// the number of histograms regardless of what peers send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rpc {
-    /// The request's code, -1 for one Java does not know.
+    /// The request code, or -1 if Java does not define it.
     pub request: i32,
-    /// The answer's code.
+    /// The response code, or -1 if Java does not define it.
     pub response: i32,
-    /// How it ended.
+    /// The outcome of the request.
     pub result: RpcResult,
-    /// The answer waited for a message to arrive.
+    /// Whether the request was suspended to wait for a message.
     pub long_polling: bool,
 }
 
-/// How a request ended.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RpcResult {
-    /// Answered, with whatever code.
+    /// The request got a response, with any code.
     Success,
-    /// Nobody wanted an answer.
+    /// The request was one-way and needed no response.
     Oneway,
-    /// Given up without an answer of its own.
+    /// The handler dropped the request without responding.
     Failed,
 }
 
 impl RpcResult {
-    /// Java's word (`RemotingMetricsConstant`).
+    /// Returns Java's value for the `result` label (`RemotingMetricsConstant`).
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {
@@ -82,20 +83,20 @@ impl Rpc {
         }
     }
 
-    /// The request's code by name, as the label `request_code` has it.
+    /// Returns the name of the request code, for the `request_code` label.
     #[must_use]
     pub fn request_name(&self) -> &'static str {
         codes::request_name(self.request).unwrap_or("UNKNOWN")
     }
 
-    /// The answer's code by name, as the label `response_code` has it.
+    /// Returns the name of the response code, for the `response_code` label.
     #[must_use]
     pub fn response_name(&self) -> &'static str {
         codes::response_name(self.response).unwrap_or("UNKNOWN")
     }
 }
 
-/// One histogram.
+/// The latency histogram of one kind of request.
 #[derive(Debug, Default)]
 pub struct LatencyHistogram {
     buckets: [AtomicU64; LATENCY_BOUNDS_MICROS.len() + 1],
@@ -110,21 +111,21 @@ impl LatencyHistogram {
         self.micros.fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// Requests by bucket, the one above all bounds last.
+    /// Returns the number of requests in each bucket. The last bucket is for latencies above all bounds.
     #[must_use]
     pub fn counts(&self) -> [u64; LATENCY_BOUNDS_MICROS.len() + 1] {
         std::array::from_fn(|bucket| self.buckets[bucket].load(Ordering::Relaxed))
     }
 
-    /// The time of all requests together in microseconds.
+    /// Returns the sum of all latencies in microseconds.
     #[must_use]
     pub fn sum_micros(&self) -> u64 {
         self.micros.load(Ordering::Relaxed)
     }
 }
 
-/// The histograms of one broker. Recording takes a read lock and two atomic additions; a new kind of request takes the write
-/// lock once.
+/// The histograms of one broker. Recording takes a read lock and two atomic additions; a new kind of request takes the
+/// write lock once.
 #[derive(Debug, Default)]
 pub struct Latencies {
     histograms: RwLock<BTreeMap<Rpc, Arc<LatencyHistogram>>>,
@@ -138,7 +139,7 @@ impl Latencies {
         self.histograms.write().unwrap_or_else(PoisonError::into_inner).entry(rpc).or_default().record(took);
     }
 
-    /// Sends that were refused, by reason.
+    /// Returns the number of rejected sends by reason.
     #[must_use]
     pub fn refused_sends(&self) -> BTreeMap<&'static str, u64> {
         let mut refused: BTreeMap<_, _> = REFUSALS.into_iter().map(|(reason, _)| (reason, 0)).collect();
@@ -154,7 +155,7 @@ impl Latencies {
         refused
     }
 
-    /// All of them.
+    /// Returns every histogram with its key.
     #[must_use]
     pub fn all(&self) -> Vec<(Rpc, Arc<LatencyHistogram>)> {
         let histograms = self.histograms.read().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! Whose request is it: the ports of the process and who answers on each.
+//! Request dispatch: the table of the process's ports and the service that handles each one.
 //!
 //! ```text
 //!  port 10911 ─┐
@@ -8,11 +8,11 @@
 //!  port  9876 ───> admission ──────────────> NameServer
 //! ```
 //!
-//! A connection belongs to the port it came in by, so a request is routed when its connection is accepted and costs no
-//! table look-up. Ports open and close while the process runs: brokers are added, removed and restarted.
+//! A connection is bound to its port's service when it is accepted, so requests need no table lookup. Ports open and
+//! close at runtime as brokers are added, removed and restarted.
 //!
-//! Invariants: a port has one owner; a failed open leaves nothing behind; what is counted in is counted out.
-//! Must not know: how brokers work, what is in a request besides its code.
+//! Invariants: a port has one owner, a failed open leaves nothing behind, and every admitted request is released. This
+//! module must not depend on how brokers work, or on any part of a request except its code.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,33 +31,33 @@ pub use crate::protocol::requests::Lane;
 pub use admission::{Admission, AdmissionLimits, LaneLimits};
 pub use latency::{LATENCY_BOUNDS_MICROS, Latencies, LatencyHistogram, Rpc, RpcResult};
 
-/// Why a port could not be opened.
+/// The reason why a port could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Somebody else in this process has it.
+    /// Another component of this process is listening on the address.
     #[error("{owner} {}", port_taken_message(*.address, .holder))]
     Taken {
-        /// Who wanted it.
+        /// The component that tried to open the port.
         owner: Arc<str>,
         /// The address.
         address: SocketAddr,
-        /// Who has it.
+        /// The component that is listening on it.
         holder: Arc<str>,
     },
-    /// The operating system refuses.
+    /// The operating system refused to bind the address.
     #[error("{owner} {}", bind_failed_message(*.address, .source))]
     Bind {
-        /// Who wanted it.
+        /// The component that tried to open the port.
         owner: Arc<str>,
         /// The address.
         address: SocketAddr,
-        /// What it says.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
 impl Error {
-    /// The same without who wanted the port, for a place that names him anyway.
+    /// Returns the error message without the owner's name, for contexts that already show it.
     #[must_use]
     pub fn reason(&self) -> String {
         match self {
@@ -68,14 +68,15 @@ impl Error {
 }
 
 fn port_taken_message(address: SocketAddr, holder: &str) -> String {
-    format!("cannot listen on {address}: {holder} of this process does; give one of them another port")
+    format!("cannot listen on {address}: {holder} of this process already uses it; give one of them another port")
 }
 
 fn bind_failed_message(address: SocketAddr, source: &io::Error) -> String {
     match source.kind() {
         io::ErrorKind::AddrInUse => {
             format!(
-                "cannot listen on {address}: another process does, perhaps another mqcontainer; stop it, or give one of them another port"
+                "cannot listen on {address}: another process uses it, perhaps another mqcontainer; stop it, or give \
+                 one of them another port"
             )
         }
         _ => format!("cannot listen on {address}: {source}"),
@@ -86,7 +87,7 @@ fn bind_failed_message(address: SocketAddr, source: &io::Error) -> String {
 #[derive(Clone)]
 pub struct Dispatch {
     shared: Arc<Shared>,
-    /// Whose tasks listen and serve.
+    /// The task group that runs the listeners and their connections.
     tasks: Tasks,
     greeter: Option<Arc<dyn Greeter>>,
 }
@@ -96,18 +97,19 @@ struct Shared {
     ports: Mutex<BTreeMap<SocketAddr, PortStatus>>,
 }
 
-/// One open port.
+/// The status of one open port.
 #[derive(Clone, Debug)]
 pub struct PortStatus {
-    /// Who answers there.
+    /// Name of the component that handles the port's requests.
     pub owner: Arc<str>,
-    /// Where, with the real port.
+    /// The address, with the port actually bound.
     pub address: SocketAddr,
-    /// What happens there.
+    /// The port's connection and traffic counters.
     pub counters: Arc<Counters>,
 }
 
-/// An open port. Dropping it stops listening and drains in the background; [`close`](Opened::close) waits for that.
+/// An open port. Dropping it stops listening and drains its connections in the background; `close` also waits for the
+/// drain.
 #[must_use = "dropping it closes the port"]
 pub struct OpenPort {
     dispatch: Dispatch,
@@ -116,31 +118,31 @@ pub struct OpenPort {
 }
 
 impl Dispatch {
-    /// No ports; when `tasks` is cancelled every port closes.
+    /// Creates an empty port table. Cancelling `tasks` closes every port.
     #[must_use]
     pub fn new(transport: &Arc<Transport>, tasks: &Tasks) -> Dispatch {
         let shared = Shared { transport: Arc::clone(transport), ports: Mutex::default() };
         Dispatch { shared: Arc::new(shared), tasks: tasks.clone(), greeter: None }
     }
 
-    /// The same table; what is opened by it is served by tasks of another group.
+    /// Returns a handle to the same table whose new ports run in the task group `tasks`.
     #[must_use]
     pub fn with_tasks(&self, tasks: &Tasks) -> Dispatch {
         Dispatch { tasks: tasks.clone(), ..self.clone() }
     }
 
-    /// The same table; on the ports that are opened by it, `greeter` looks at each connection first.
+    /// Returns a handle to the same table whose new ports pass each connection to `greeter` before serving it.
     #[must_use]
     pub fn with_greeter(&self, greeter: Arc<dyn Greeter>) -> Dispatch {
         Dispatch { greeter: Some(greeter), ..self.clone() }
     }
 
-    /// Binds `address` for `owner` and serves at once. Port 0 takes a free one.
+    /// Binds `address` for `owner` and starts serving immediately. Port 0 selects a free port.
     ///
-    /// `admission` bounds the requests in flight; the ports of one broker share one.
+    /// `admission` limits the requests in flight. All ports of one broker share the same one.
     ///
     /// # Errors
-    /// When the port is taken; nothing is left behind then.
+    /// Returns an error if the address cannot be bound. The table is then unchanged.
     pub fn open(
         &self,
         owner: &Arc<str>,
@@ -174,13 +176,13 @@ impl Dispatch {
         Ok(OpenPort { dispatch: self.clone(), status, tasks })
     }
 
-    /// The open ports by address.
+    /// Returns the open ports, ordered by address.
     #[must_use]
     pub fn ports(&self) -> Vec<PortStatus> {
         self.shared.ports.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    /// The budgets all ports share.
+    /// Returns the transport, which holds the connection and memory limits that all ports share.
     #[must_use]
     pub fn transport(&self) -> &Arc<Transport> {
         &self.shared.transport
@@ -188,20 +190,20 @@ impl Dispatch {
 }
 
 impl OpenPort {
-    /// The address with the real port.
+    /// Returns the address, with the port actually bound.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.status.address
     }
 
-    /// What happens on this port.
+    /// Returns the port's connection and traffic counters.
     #[must_use]
     pub fn counters(&self) -> &Arc<Counters> {
         &self.status.counters
     }
 
-    /// Stops accepting and reading, lets answers in flight go out (bounded by the drain limit), closes, and returns when all
-    /// of that is done.
+    /// Stops accepting and reading, sends the pending responses within the drain limit, and returns when the port is
+    /// closed.
     pub async fn close(self) {
         self.tasks.cancel();
         self.tasks.ended().await;
@@ -216,7 +218,8 @@ impl Drop for OpenPort {
     }
 }
 
-/// The answer to a code nobody here knows, in Java's words (`NettyRemotingAbstract.processRequestCommand`).
+/// Builds the response to an unsupported request code, with Java's remark
+/// (`NettyRemotingAbstract.processRequestCommand`).
 #[must_use]
 pub fn not_supported(code: i32) -> Command {
     Command {

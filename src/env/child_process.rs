@@ -1,4 +1,4 @@
-//! Other programs: processes that end with their owner, what they say in a file, their ports and their folder.
+//! Child processes that are killed on drop and log to a file, with temporary directories and ports for them.
 
 use std::fs::File;
 use std::io;
@@ -18,64 +18,64 @@ pub struct ChildProcess {
 }
 
 impl ChildProcess {
-    /// Starts it without input; what it prints goes to the file `log`.
+    /// Starts the command with no stdin, and with stdout and stderr redirected to the file `log`.
     ///
     /// # Errors
-    /// There is no such program, or the file cannot be written.
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    /// The program does not exist, or the file cannot be written.
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn start(command: &mut Command, log: &Path) -> io::Result<ChildProcess> {
         let output = File::create(log)?;
         let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?;
         Ok(ChildProcess { child, log: log.to_owned() })
     }
 
-    /// Its number.
+    /// Returns the process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Whether it runs no more.
+    /// Returns whether the process has exited.
     pub fn has_exited(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Sends a signal; nothing happens when it has ended.
+    /// Sends a signal. Has no effect if the process has exited.
     fn signal(&self, signal: Signal) {
-        // The child has not been waited for while it is ours, so its number is nobody else's.
+        // Until the child is reaped, its pid cannot be reused by another process.
         if let Err(error) = kill_process(Pid::from_child(&self.child), signal) {
-            tracing::debug!(%error, "signal");
+            tracing::debug!(%error, "cannot signal the child process");
         }
     }
 
-    /// As an operator stops it: SIGTERM.
+    /// Requests a graceful shutdown with SIGTERM.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// It takes no processor until it is resumed; what clients send waits in its sockets.
+    /// Suspends the process with SIGSTOP. Data from clients queues up in its sockets until it is resumed.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// After [`ChildProcess::pause`].
+    /// Continues the process after [`ChildProcess::pause`].
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Ends it as a crash does, and waits for that.
+    /// Kills the process with SIGKILL, as in a crash, and waits for it to exit.
     pub fn kill(&mut self) {
         if !self.has_exited() {
             let killed = self.child.kill().and_then(|()| self.child.wait());
             if let Err(error) = killed {
-                tracing::debug!(%error, "kill");
+                tracing::debug!(%error, "cannot kill the child process");
             }
         }
     }
 
-    /// All it has said.
+    /// Returns everything that the process has printed so far.
     #[must_use]
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn output(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
@@ -87,15 +87,15 @@ impl Drop for ChildProcess {
     }
 }
 
-/// A folder of its own among the system's temporary ones (`TMPDIR`), removed with all that is in it at the end.
+/// A new directory under `TMPDIR` that is removed with its contents on drop.
 #[derive(Debug)]
 pub struct TemporaryDir(PathBuf);
 
 impl TemporaryDir {
-    /// Makes it; its name begins with `name`.
+    /// Creates a directory whose name begins with `name`.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// The directory cannot be created.
     pub fn new(name: &str) -> io::Result<TemporaryDir> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         loop {
@@ -103,14 +103,14 @@ impl TemporaryDir {
             let path = std::env::temp_dir().join(format!("{name}-{}-{number}", std::process::id()));
             match std::fs::create_dir(&path) {
                 Ok(()) => return Ok(TemporaryDir(path)),
-                // Of a process that had the same number and was killed.
+                // Left over from a killed process that had the same pid.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
             }
         }
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
@@ -120,15 +120,16 @@ impl TemporaryDir {
 impl Drop for TemporaryDir {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            tracing::warn!(path = %self.0.display(), %error, "a temporary folder stays");
+            tracing::warn!(path = %self.0.display(), %error, "cannot remove a temporary directory");
         }
     }
 }
 
-/// From now on this process may open as many files as it is allowed to. Who starts many programs holds ports and connections for each.
+/// Raises this process's open file limit to the hard limit. A parent of many children holds ports and connections for
+/// each.
 pub fn raise_file_limit() {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    // Below the limit that was set for it a process may do that; if not, less is open at once.
+    // Raising the soft limit needs no privileges. If it fails anyway, the lower limit stays in force.
     let _refused = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
@@ -136,15 +137,16 @@ pub fn raise_file_limit() {
 const FIRST_PORT: u16 = 12_000;
 const PORT_COUNT: u16 = 16_000;
 
-/// The claims of this process; its end gives them back.
+/// The lock files of the ports that this process has claimed. They are released when it exits.
 static CLAIMED: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// A port that is free together with those at these distances, for as long as this process runs: a server on it may stop and come
-/// back. That it can be bound now is not enough, another process could find it free between a stop and a start; so each port
-/// has a file that its owner keeps locked.
+/// Reserves the ports at the given distances from a base port until this process exits, and returns the base port.
+///
+/// A server on these ports may stop and restart. A bind test alone is not enough, because another process could find
+/// the port free in between. Each port therefore has a lock file that its owner keeps locked.
 ///
 /// # Errors
-/// No ports are free, or the folder of the locks cannot be made.
+/// No ports are free, or the lock directory cannot be created.
 pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
     let dir = std::env::temp_dir().join("mqcontainer-ports");
     match std::fs::create_dir(&dir) {
@@ -166,7 +168,7 @@ pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
     Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no free ports at distances {distances:?}")))
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is the door")]
+#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 fn lock(path: &Path, port: u16) -> Option<File> {
     let file = File::options().create(true).append(true).open(path).ok()?;
     file.try_lock().ok()?;

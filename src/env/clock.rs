@@ -1,4 +1,4 @@
-//! Time.
+//! Wall-clock and monotonic time.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -7,17 +7,17 @@ pub trait Clock: Send + Sync {
     /// Milliseconds since the Unix epoch; may jump when the operator sets the clock.
     fn now_millis(&self) -> i64;
 
-    /// Microseconds since the Unix epoch, for measuring between processes of one machine; as exact as [`Clock::now_millis`]
-    /// where the clock has nothing finer.
+    /// Microseconds since the Unix epoch, for measuring between processes of one machine; as exact as
+    /// [`Clock::now_millis`] where the clock has nothing finer.
     fn now_micros(&self) -> i64 {
         self.now_millis().saturating_mul(1_000)
     }
 
-    /// Time since some fixed moment before; never goes back.
+    /// Returns the time since a fixed point in the past. It never decreases.
     fn monotonic(&self) -> Duration;
 }
 
-/// Never ends without a time to wait for.
+/// Sleeps for `wait`, or forever if it is `None`.
 pub(crate) async fn sleep_or_pending(wait: Option<Duration>) {
     match wait {
         Some(wait) => tokio::time::sleep(wait).await,
@@ -34,7 +34,7 @@ pub struct SystemClock {
 impl SystemClock {
     /// A clock whose monotonic time starts now.
     #[must_use]
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn new() -> Self {
         SystemClock { started: Instant::now() }
     }
@@ -46,8 +46,9 @@ impl Default for SystemClock {
     }
 }
 
-/// A clock before 1970 counts as 1970; one 292,000 years ahead does not occur.
-#[expect(clippy::disallowed_methods, reason = "this is the door")]
+/// Returns the time since the Unix epoch, or zero if the clock is set before 1970. Its microseconds fit an `i64` for
+/// 292,000 years.
+#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Files, as the store needs them.
+//! The file system interface used by the store.
 
 use std::io;
 use std::path::Path;
@@ -7,23 +7,23 @@ use std::sync::Arc;
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// It must exist; read and write.
+    /// Opens an existing file for reading and writing.
     Existing,
-    /// Opened or made; grown with zeros (sparse) to at least this many bytes.
+    /// Opens or creates the file, and extends it with sparse zeros to at least `len` bytes.
     Create {
         /// The length in bytes that the file has afterwards, at least.
         len: u64,
     },
 }
 
-/// One name in a folder.
+/// One entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
-    /// File name without the folder.
+    /// File name without the directory.
     pub name: String,
-    /// Whether it is a folder.
+    /// Whether the entry is a directory.
     pub is_dir: bool,
-    /// Bytes.
+    /// Size in bytes.
     pub len: u64,
     /// Time of the last change, milliseconds since the Unix epoch (retention goes by it, as in Java).
     pub modified_millis: i64,
@@ -32,8 +32,8 @@ pub struct DirEntry {
 /// Space of the file system that holds a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Bytes used, and bytes that may still be: what the file system keeps for itself and for root is neither, as in df and in
-    /// Java (`UtilAll.getDiskPartitionSpaceUsedPercent`).
+    /// Used plus available bytes. Space reserved for the file system and for root is excluded, as in df and in Java
+    /// (`UtilAll.getDiskPartitionSpaceUsedPercent`).
     pub total: u64,
     /// Bytes that a process without privileges may still use.
     pub available: u64,
@@ -54,9 +54,9 @@ impl DiskSpace {
 /// Inodes of the file system that holds a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inodes {
-    /// Used and free ones.
+    /// Number of used and free inodes.
     pub total: u64,
-    /// Those that a process without privileges may still use.
+    /// Number of inodes that a process without privileges may still use.
     pub available: u64,
 }
 
@@ -66,7 +66,7 @@ pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Files with the same device share one physical sync.
+/// Identifies a device. Files on the same device can share one physical sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceId(pub u64);
 
@@ -75,19 +75,19 @@ pub trait LockGuard: Send + Sync {}
 
 /// The file system.
 ///
-/// Every call may block; whoever must not wait calls it on [`super::IoPool`]. Errors are the kernel's.
+/// Every call may block, so callers that must not block run it on [`super::IoPool`]. Errors come from the kernel.
 pub trait Disk: Send + Sync {
     /// Opens a file for reading and writing.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
 
-    /// Opens a file for reading; it must exist, and nothing about it changes.
+    /// Opens an existing file read-only.
     ///
-    /// A disk in memory has no reason to tell the two ways apart.
+    /// The default calls `open`, because an in-memory disk does not need the distinction.
     fn open_to_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.open(path, OpenMode::Existing)
     }
 
-    /// Opens a file of which a few pages are read here and there: the kernel reads nothing ahead.
+    /// Opens a file for scattered reads, with kernel read-ahead disabled.
     fn open_for_random_reads(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.open_to_read(path)
     }
@@ -95,36 +95,37 @@ pub trait Disk: Send + Sync {
     /// Reads a whole small file; refuses files above 256 MiB.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// Replaces a file atomically: new content is written beside it, synced, renamed over it, and the folder synced.
+    /// Replaces a file atomically: writes and fsyncs a temporary file, renames it over the target and fsyncs the
+    /// directory.
     ///
-    /// With `keep_previous` the old content stays under that name (Java's `.bak`).
+    /// With `keep_previous`, the old content is kept under that name (Java's `.bak`).
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()>;
 
     /// Removes a file; a missing file is no error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes an empty folder or a folder with all it holds; a missing folder is no error.
+    /// Removes a directory with all its contents. A missing directory is not an error.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes a folder and its parents.
+    /// Creates a directory and its parents.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// The names in a folder, sorted; a missing folder has none. `lost+found`, which is the file system's own, is left out.
+    /// Lists a directory sorted by name, without `lost+found`. A missing directory is treated as empty.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
 
-    /// Calls `read` with each number below `count`, in any order and several at once where the disk has more to give to several readers. The
-    /// simulated disk takes them one after the other.
+    /// Calls `read` with each index below `count`, in any order, and concurrently if the disk is faster with several
+    /// readers. The simulated disk calls it sequentially.
     fn read_in_parallel(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
         (0..count).for_each(read);
     }
 
-    /// Whether something exists there.
+    /// Returns whether the path exists.
     fn exists(&self, path: &Path) -> bool;
 
-    /// Makes names created or removed in a folder durable.
+    /// Fsyncs a directory, which makes the creation and removal of its entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// The file system that holds a folder.
+    /// Returns the file system that holds a directory.
     fn volume(&self, path: &Path) -> io::Result<Arc<dyn Volume>>;
 
     /// Space of the file system that holds the path.
@@ -138,36 +139,38 @@ pub trait Disk: Send + Sync {
     /// The device that holds the path.
     fn device(&self, path: &Path) -> io::Result<DeviceId>;
 
-    /// The number of a file or folder on its device: the same by whatever name or mount it is reached, another for a copy of it. In memory
-    /// nothing has a second name, and nothing is a copy.
+    /// Returns the inode number of a file or directory. It is the same through any link or mount, and differs for a
+    /// copy. An in-memory disk has neither links nor copies, so the default is 0.
     fn inode(&self, _path: &Path) -> io::Result<u64> {
         Ok(0)
     }
 
-    /// Names the time since the machine was started: what was written in an earlier one and not synced may be lost, in part too. None when nobody
-    /// knows.
+    /// Returns the id of the current boot, or `None` if it is unknown. Data written in an earlier boot and not fsynced
+    /// may be wholly or partly lost.
     fn boot_id(&self) -> Option<String> {
         None
     }
 
-    /// Takes Java's lock on a lock file: POSIX record lock on byte 0, exclusive. `WouldBlock` when somebody holds it.
+    /// Takes Java's lock on a lock file: an exclusive POSIX record lock on byte 0. Fails with `WouldBlock` if it is
+    /// held.
     ///
     /// POSIX locks do not exclude the same process, so the guard also excludes a second lock of this process.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
 
-    /// Keeps a folder for its holder, by whatever name or mount others come to it. `WouldBlock` when somebody has it.
+    /// Locks a directory exclusively, regardless of the link or mount it is reached through. Fails with `WouldBlock` if
+    /// it is locked.
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
         self.lock(path)
     }
 
-    /// Keeps others from taking the lock above while something is only read; several may. A missing lock file is not made: none.
-    /// `WouldBlock` when somebody holds the lock.
+    /// Takes a shared lock for read-only access, which blocks `lock` but not other readers. Returns `None` if the lock
+    /// file is missing, without creating it. Fails with `WouldBlock` if the exclusive lock is held.
     fn lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
         if self.exists(path) { self.lock(path).map(Some) } else { Ok(None) }
     }
 
-    /// Gives a folder another name on its file system; an empty folder of that name is replaced. Durable after [`Disk::sync_dir`] of the
-    /// folder above.
+    /// Renames a directory within its file system, replacing an empty directory of that name. The rename is durable
+    /// after [`Disk::sync_dir`] of the parent.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let message = format!("{} to {}", from.display(), to.display());
         Err(io::Error::new(io::ErrorKind::Unsupported, message))
@@ -176,12 +179,13 @@ pub trait Disk: Send + Sync {
 
 /// A mounted file system.
 pub trait Volume: Send + Sync {
-    /// Writes all bytes and all names of the file system (`syncfs`): cheaper than a sync of each of very many files. Some file
-    /// systems leave them in the device's cache until any file is synced. Reports what went wrong since the volume was opened
-    /// (Linux 5.8 and later).
+    /// Writes back all data and directory entries of the file system (`syncfs`), which is cheaper than an fsync of each
+    /// of very many files. Some file systems leave the data in the device's cache until some file is fsynced. Reports
+    /// errors that occurred since the volume was opened (Linux 5.8 and later).
     fn sync(&self) -> io::Result<()>;
 
-    /// Whether a sync alone makes every file durable, costs no more than those of the written files, and reports whatever went wrong.
+    /// Returns whether `sync` can replace per-file fsyncs: it makes every file durable, costs no more than they do, and
+    /// reports all errors.
     fn can_replace_file_syncs(&self) -> bool {
         false
     }
@@ -198,7 +202,7 @@ pub trait File: Send + Sync {
     /// Writes all of the buffer.
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()>;
 
-    /// A hint: this range, which holds nothing yet, will be written soon. May block.
+    /// Hints that this range, which holds no data yet, will be written soon. May block.
     fn prefault(&self, _range: std::ops::Range<u64>) {}
 
     /// Makes all written bytes durable (`fdatasync`).

@@ -1,6 +1,6 @@
-//! Chance.
+//! Source of randomness.
 
-/// Random numbers that nobody can predict from outside.
+/// A source of unpredictable random numbers.
 pub trait Entropy: Send + Sync {
     /// A number, uniform over all 64 bits.
     fn next_u64(&self) -> u64;
@@ -11,10 +11,10 @@ pub trait Entropy: Send + Sync {
 pub struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn next_u64(&self) -> u64 {
         let mut bytes = [0u8; 8];
-        // The kernel refuses only before its pool is ready, early in boot; a constant is then as good as a guess.
+        // The kernel fails only early in boot, before its entropy pool is ready. Fall back to a constant in that case.
         if getrandom::fill(&mut bytes).is_err() {
             return 0;
         }

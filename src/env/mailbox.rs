@@ -1,6 +1,7 @@
 //! Bounded queues between tasks.
 //!
-//! A mailbox has a limit in messages. Senders that may wait use `send`, all others `try_send` and tell their client why.
+//! A mailbox holds a limited number of messages. Senders that may wait use `send`. All others use `try_send` and report
+//! a failure to their client.
 
 pub use tokio::sync::mpsc::error::{SendError, TrySendError};
 pub use tokio::sync::mpsc::{Receiver, Sender, WeakSender};

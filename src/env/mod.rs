@@ -1,14 +1,14 @@
-//! The only door to the operating system: time, disk, chance, threads, tasks, queues, ports.
+//! The only interface to the operating system: time, disk, randomness, threads, tasks, queues and ports.
 //!
 //! ```text
-//! pure machines  --jobs, actions-->  shells  --env-->  kernel
-//!                                      ^
-//!                    tests/simulation/brokers replaces env, never the machines
+//! pure state machines  --jobs, actions-->  I/O shells  --env-->  kernel
+//!                                              ^
+//!                     tests/simulation/brokers replaces env, never the state machines
 //! ```
 //!
-//! Everything here can be replaced: [`Clock`], [`Disk`] and [`Entropy`] are traits; [`IoPool`] and [`Tasks`] run closures
-//! and futures that the simulator runs itself. Nothing outside this folder may call the banned functions of clippy.toml.
-//! Must not know: RocketMQ.
+//! Everything here can be replaced: [`Clock`], [`Disk`] and [`Entropy`] are traits, and the simulator itself runs the
+//! closures and futures that would go to [`IoPool`] and [`Tasks`]. Code outside this directory may not call the
+//! functions banned in clippy.toml. This module knows nothing about RocketMQ.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ pub use tasks::{Panicked, TaskKind, Tasks, let_others_run, let_sockets_be_polled
 pub use tls::{Certificate, CertificateError, Tls, TlsMode};
 pub use usage::{ProcessInfo, Usage};
 
-/// The environment handed to every shell at start.
+/// The operating system services that every component doing I/O receives at startup.
 #[derive(Clone)]
 pub struct Env {
     /// Wall-clock and monotonic time.

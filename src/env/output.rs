@@ -1,11 +1,11 @@
-//! Text for somebody outside who may stop reading: a terminal, a pipe, a disk.
+//! Non-blocking text output to a terminal, pipe or file that may stall.
 //!
 //! ```text
-//! who writes --lines--> buffer of QUEUE_BYTES --one thread--> stderr, stdout or a file
-//!                         \ full, or not taken: the lines are dropped, counted, and their number is said when lines are taken again
+//! callers --lines--> buffer of QUEUE_BYTES --writer thread--> stderr, stdout or a file
+//!                      \ buffer full or write failed: lines are dropped, and their count is reported later
 //! ```
 //!
-//! Whoever writes never waits and never fails, whatever becomes of the reader.
+//! Writing never blocks and never fails, whatever happens to the reader.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,22 +15,23 @@ use std::time::Duration;
 
 use super::RotatedFile;
 
-/// Text that may wait to be written.
+/// Maximum number of bytes that may wait to be written.
 const QUEUE_BYTES: usize = 1024 * 1024;
 
-/// Written at a time, so that it shows whether somebody reads.
+/// Maximum size of one write, so that `flush` can see whether the reader makes progress.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Pause when the other side takes nothing and does not let its writer wait.
+/// Delay before retrying a write that failed with `WouldBlock`.
 const WOULD_BLOCK_DELAY: Duration = Duration::from_millis(20);
 
-/// A file is flushed this often while nothing is written, so that it notices when it was deleted.
+/// An idle file is flushed at this interval, so that its deletion is noticed.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Says in one line how many are missing.
+/// Formats the line that reports how many lines were dropped.
 pub type DropNotice = fn(u64) -> String;
 
-/// A way out. Clones write to the same; its thread ends when all are gone and everything is written.
+/// A handle to an output. Clones share the writer thread, which exits when all handles are dropped and everything is
+/// written.
 #[derive(Clone)]
 pub struct Output {
     queue: Arc<Queue>,
@@ -40,18 +41,18 @@ pub struct Output {
 #[derive(Default)]
 struct Queue {
     pending: Mutex<PendingText>,
-    /// Told when there is something to write.
+    /// Notified when there is text to write.
     arrived: Condvar,
-    /// Told when all that was taken has been written, or given up.
+    /// Notified when the writer thread has written or discarded the text it took.
     written: Condvar,
-    /// Grows with every piece that the other side took.
+    /// Number of chunks that the target has accepted.
     chunks_written: AtomicU64,
 }
 
 #[derive(Default)]
 struct PendingText {
     text: Vec<u8>,
-    /// Lines that had no room.
+    /// Number of lines dropped because the buffer was full.
     dropped: u64,
     is_writing: bool,
     is_closed: bool,
@@ -71,15 +72,15 @@ impl Output {
     /// Starts the thread that writes to `target`.
     ///
     /// # Errors
-    /// The kernel's, when there is no thread to be had.
+    /// The thread cannot be spawned.
     pub fn start(name: &str, target: impl Write + Send + 'static, drop_notice: DropNotice) -> io::Result<Output> {
         Output::spawn(name, target, drop_notice, None)
     }
 
-    /// As [`Output::start`], for a file.
+    /// Like [`Output::start`], for a rotated file.
     ///
     /// # Errors
-    /// As there.
+    /// The thread cannot be spawned.
     pub fn start_file(name: &str, file: RotatedFile, drop_notice: DropNotice) -> io::Result<Output> {
         Output::spawn(name, file, drop_notice, Some(FILE_CHECK_INTERVAL))
     }
@@ -96,7 +97,7 @@ impl Output {
         Ok(Output { _close_on_drop: Arc::new(CloseOnDrop(Arc::clone(&queue))), queue })
     }
 
-    /// Leaves whole lines to be written; they are dropped when too much waits already.
+    /// Queues complete lines for writing, or drops them if the buffer is full.
     pub fn write(&self, lines: &[u8]) {
         let mut pending = self.queue.pending();
         if pending.text.len() + lines.len() > QUEUE_BYTES {
@@ -111,7 +112,7 @@ impl Output {
         }
     }
 
-    /// Waits until everything is written, but no longer than `patience` while nothing is taken.
+    /// Waits until everything is written. Gives up if the target accepts nothing for `timeout`.
     pub fn flush(&self, timeout: Duration) {
         let mut pending = self.queue.pending();
         while pending.is_writing || pending.has_output() {
@@ -138,7 +139,7 @@ impl PendingText {
     }
 }
 
-/// Whole lines, as far as they are no longer than a piece.
+/// Returns the next chunk to write, which ends at a line break unless one line is longer than a chunk.
 fn next_chunk(text: &[u8]) -> &[u8] {
     let Some(chunk) = text.get(..CHUNK_BYTES) else { return text };
     let end = chunk.iter().rposition(|byte| *byte == b'\n');
@@ -149,14 +150,14 @@ fn count_lines(lines: &[u8]) -> u64 {
     lines.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
-/// The thread's part.
+/// The state of the writer thread.
 struct Writer<T> {
     queue: Arc<Queue>,
     target: T,
     drop_notice: DropNotice,
-    /// How long it waits for text before it goes on without.
+    /// If set, the thread wakes at this interval to flush the target even without new text.
     period: Option<Duration>,
-    /// The target has taken the beginning of a line only.
+    /// Whether the target has accepted only part of the last line.
     is_mid_line: bool,
 }
 
@@ -174,7 +175,8 @@ impl<T: Write> Writer<T> {
         }
     }
 
-    /// Waits for text and takes all there is, with the number of lines that were dropped behind it; none when nobody writes any more.
+    /// Waits for text and moves all of it into `text`. Returns the number of lines dropped after it, or `None` once the
+    /// output is closed.
     fn take(&self, text: &mut Vec<u8>) -> Option<u64> {
         let mut pending = self.queue.pending();
         while !pending.has_output() {
@@ -192,10 +194,10 @@ impl<T: Write> Writer<T> {
         Some(std::mem::take(&mut pending.dropped))
     }
 
-    /// Returns how many lines were not taken.
+    /// Writes `text` and returns the number of lines that could not be written.
     fn write(&mut self, text: &[u8]) -> u64 {
         let mut remaining = text;
-        // No line is to go into a file that was deleted meanwhile.
+        // Flushing makes a rotated file notice that it was deleted, so that no line goes into the deleted file.
         let _unflushed = self.target.flush();
         if self.is_mid_line && self.write_some(b"\n").is_ok() {
             self.is_mid_line = false;
@@ -210,7 +212,7 @@ impl<T: Write> Writer<T> {
                 Err(_) => return count_lines(remaining),
             }
         }
-        // What a buffer of the library still holds; there is none in front of stderr.
+        // Flush any buffer in the standard library. Stderr has none.
         let _unflushed = self.target.flush();
         0
     }
@@ -221,7 +223,7 @@ impl<T: Write> Writer<T> {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => return Ok(written),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // A pipe that somebody else has made non-blocking.
+                // Another process has made the pipe non-blocking.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => thread::sleep(WOULD_BLOCK_DELAY),
                 Err(error) => return Err(error),
             }
@@ -235,10 +237,10 @@ mod tests {
 
     use super::*;
 
-    /// Never a measure of speed.
+    /// Only guards against a hang; it does not test speed.
     const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// Takes a piece when the test wants it to, and says what it got.
+    /// A target that accepts one write per permit from the test, and reports what it received.
     struct Reader {
         permits: Receiver<io::Result<()>>,
         received: SyncSender<String>,
@@ -278,7 +280,7 @@ mod tests {
                 None => lines += text.bytes().filter(|byte| *byte == b'\n').count(),
             }
         };
-        assert!(dropped >= all / 3, "{dropped} of {all} had no room");
+        assert!(dropped >= all / 3, "{dropped} of {all} lines were dropped");
         assert_eq!(lines + dropped, all);
     }
 
@@ -286,7 +288,7 @@ mod tests {
     fn failed_lines_are_counted_until_a_write_succeeds() {
         let (output, allow_write, written) = start();
         for _ in 0..3 {
-            // The lines, and the word that they are missing.
+            // Fail two writes: the lines, and the notice that they were dropped.
             (0..2).for_each(|_| allow_write.send(Err(io::ErrorKind::StorageFull.into())).unwrap());
             output.write(b"one\ntwo\n");
             output.flush(TEST_TIMEOUT);

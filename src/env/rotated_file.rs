@@ -1,33 +1,33 @@
-//! A file that is written to its end, set aside as `name.1`, `name.2`, ... and begun anew.
+//! A log file that is rotated to `name.1`, `name.2`, ... when it is full.
 
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Appends to a file and sets it aside when it is full. A disk that refuses is tried again with the next write.
+/// Appends to a file and rotates it when it is full. After an I/O error, the next write reopens the file.
 #[derive(Debug)]
 pub struct RotatedFile {
     path: PathBuf,
-    /// Bytes of one file.
+    /// Maximum size of one file.
     max_bytes: u64,
-    /// Files, with the one that is written.
+    /// Maximum number of files, including the current one.
     max_files: usize,
     open: Option<(fs::File, u64)>,
 }
 
 impl RotatedFile {
-    /// Goes on behind what is in the file already. Nothing is opened yet.
+    /// Creates a writer that appends to any existing content. The file is not opened yet.
     #[must_use]
     pub fn new(path: &Path, size: u64, files: usize) -> RotatedFile {
         RotatedFile { path: path.to_owned(), max_bytes: size, max_files: files.max(1), open: None }
     }
 
-    /// Opens the file if need be, and makes its folder.
+    /// Opens the file unless it is open, creating its directory if needed.
     ///
     /// # Errors
-    /// The kernel's; the next write tries again.
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    /// The directory or file cannot be created or opened. The next write tries again.
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn open(&mut self) -> io::Result<()> {
         if self.open.is_none() {
             if let Some(dir) = self.path.parent() {
@@ -46,15 +46,15 @@ impl RotatedFile {
         PathBuf::from(name)
     }
 
-    /// Every file takes the next number; the last one is replaced.
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    /// Renames every file to the next number, overwriting the oldest.
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn rotate(&mut self) -> io::Result<()> {
         self.open = None;
         if self.max_files == 1 {
             return fs::remove_file(&self.path);
         }
         for number in (1..self.max_files - 1).rev() {
-            // There may be fewer yet.
+            // Not all rotated files may exist yet.
             let _missing = fs::rename(self.rotated_path(number), self.rotated_path(number + 1));
         }
         fs::rename(&self.path, self.rotated_path(1))
@@ -68,7 +68,7 @@ impl Write for RotatedFile {
             self.open.as_ref().is_some_and(|(_, length)| *length > 0 && length + text.len() as u64 > self.max_bytes);
         if is_full {
             match self.rotate() {
-                // Somebody else has taken it away.
+                // `NotFound` is ignored: it means that another process has moved or deleted the file.
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => self.open()?,
             }
@@ -86,7 +86,8 @@ impl Write for RotatedFile {
         }
     }
 
-    /// Lets go of a file that somebody has deleted or moved: its space is free only then, and the next line begins a new one.
+    /// Closes the file if it was deleted or moved. That frees a deleted file's space, and the next write creates a new
+    /// file.
     fn flush(&mut self) -> io::Result<()> {
         let inode = |metadata: io::Result<fs::Metadata>| metadata.ok().map(|metadata| (metadata.dev(), metadata.ino()));
         self.open.take_if(|(file, _)| inode(file.metadata()) != inode(fs::metadata(&self.path)));
@@ -95,7 +96,7 @@ impl Write for RotatedFile {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "the test looks at what was written")]
+#[expect(clippy::disallowed_methods, reason = "the test reads the written files directly")]
 mod tests {
     use super::*;
 
@@ -104,7 +105,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("logs/x.log");
         for number in 0..10 {
-            // As after a restart of the process each time.
+            // A new writer for each line simulates a process restart.
             let mut file = RotatedFile::new(&path, 12, 3);
             file.write_all(format!("line {number}\n").as_bytes()).unwrap();
         }

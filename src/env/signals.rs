@@ -1,8 +1,9 @@
-//! What somebody else has decided about the signals of this process.
+//! Signal dispositions inherited from the parent process.
 
-/// Whether whoever started the process wants it to outlive its terminal (`nohup`): then SIGHUP is ignored, and stays so.
+/// Returns whether the process was started with SIGHUP ignored (`nohup`) in order to outlive its terminal. The signal
+/// must then stay ignored.
 #[must_use]
-#[expect(clippy::disallowed_methods, reason = "this is the door")]
+#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 pub fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     is_sighup_ignored(&status)

@@ -1,4 +1,4 @@
-//! A connection to another process: what all ports and their clients read from and write to.
+//! The TCP or TLS stream used by all servers and clients.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -11,16 +11,16 @@ use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-/// Room for one read ahead.
+/// Buffer space reserved for one lookahead read.
 const LOOKAHEAD_BYTES: usize = 256;
 
-/// Both directions. What is written goes out at once, however little it is; but TLS takes bytes also while the socket is full,
-/// and keeps them until the next write or flush.
+/// A bidirectional stream. Writes are sent immediately, however small. TLS, however, also accepts bytes while the
+/// socket is full and buffers them until the next write or flush.
 #[derive(Debug)]
 pub struct Stream {
     inner: Inner,
     remote: SocketAddr,
-    /// Looked at, and still to be read.
+    /// Bytes that `look_ahead` has buffered and that have not been read yet.
     lookahead: Vec<u8>,
 }
 
@@ -30,15 +30,17 @@ enum Inner {
     Tls(Box<TlsStream<Stream>>),
 }
 
-/// What the peer says.
+/// The read half of a `Stream`.
 pub type ReadHalf = Either<OwnedReadHalf, tokio::io::ReadHalf<Stream>>;
 
-/// What is said to the peer. Dropping that of a bare socket tells the peer that nothing more comes; the other half reads on.
+/// The write half of a `Stream`. On a plain TCP socket, dropping it sends EOF to the peer while the read half stays
+/// usable.
 pub type WriteHalf = Either<OwnedWriteHalf, tokio::io::WriteHalf<Stream>>;
 
 impl Stream {
     pub(super) fn new(socket: TcpStream, remote: SocketAddr) -> Stream {
-        // Without it small frames wait for the acknowledgement of the one before; a socket that refuses is about to fail.
+        // Without TCP_NODELAY, small frames wait for the previous frame's ACK. If setting it fails, the socket is about
+        // to fail anyway.
         let _nodelay = socket.set_nodelay(true);
         Stream { inner: Inner::Tcp(socket), remote, lookahead: Vec::new() }
     }
@@ -54,47 +56,47 @@ impl Stream {
         }
     }
 
-    /// Connects to `address` ("host:port", for example). Those that a name stands for are tried in the order the resolver gives them.
+    /// Connects to `address`, for example "host:port". A name's addresses are tried in the resolver's order.
     ///
     /// # Errors
-    /// What the operating system says of the last one.
+    /// The operating system's error for the last address tried.
     pub async fn connect(address: impl ToSocketAddrs) -> io::Result<Stream> {
         let socket = TcpStream::connect(address).await?;
         let remote = socket.peer_addr()?;
         Ok(Stream::new(socket, remote))
     }
 
-    /// The peer.
+    /// Returns the peer's address.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
         self.remote
     }
 
-    /// A load balancer has said for whom it connects.
+    /// Replaces the peer's address with the client address that a load balancer has reported.
     pub fn set_remote(&mut self, remote: SocketAddr) {
         self.remote = remote;
     }
 
-    /// This side.
+    /// Returns the local address.
     ///
     /// # Errors
-    /// The operating system's.
+    /// The operating system cannot report the address.
     pub fn local(&self) -> io::Result<SocketAddr> {
         self.socket().local_addr()
     }
 
-    /// Looks at what comes next on the socket without taking it; 0 at the end.
+    /// Peeks at the next bytes on the socket without consuming them. Returns 0 at end of stream.
     ///
     /// # Errors
-    /// The operating system's.
+    /// Reading from the socket fails.
     pub async fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
         self.socket().peek(bytes).await
     }
 
-    /// Waits for at least `count` of the bytes that will be read next, and shows them.
+    /// Waits until at least `count` bytes are buffered and returns them without consuming them.
     ///
     /// # Errors
-    /// The operating system's, or the peer ends the stream before.
+    /// Reading fails, or the stream ends first.
     pub async fn look_ahead(&mut self, count: usize) -> io::Result<&[u8]> {
         while self.lookahead.len() < count {
             self.lookahead.reserve(LOOKAHEAD_BYTES);
@@ -109,25 +111,25 @@ impl Stream {
         Ok(&self.lookahead)
     }
 
-    /// Drops so many of the bytes that [`look_ahead`](Stream::look_ahead) has shown.
+    /// Discards `count` of the bytes that [`look_ahead`](Stream::look_ahead) has buffered.
     pub fn skip(&mut self, count: usize) {
         self.lookahead = self.lookahead.get(count..).unwrap_or_default().to_vec();
     }
 
-    /// Whether it is worth while to have a buffer: something has come, or the end.
+    /// Polls for data or end of stream, so that the caller can delay allocating a read buffer.
     pub fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.inner {
             _ if !self.lookahead.is_empty() => Poll::Ready(Ok(())),
             Inner::Tcp(socket) => socket.poll_read_ready(context),
             Inner::Tls(session) => match session.get_ref() {
                 (underlying, tls) if tls.wants_read() => underlying.poll_read_ready(context),
-                // It has decrypted more than was read; the socket may stay silent.
+                // TLS holds decrypted bytes that are still unread, and the socket may never become readable again.
                 _ => Poll::Ready(Ok(())),
             },
         }
     }
 
-    /// Both directions apart, for two tasks or two futures.
+    /// Splits the stream into halves for use by two tasks or futures.
     #[must_use]
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self.inner {
@@ -158,7 +160,8 @@ impl AsyncRead for Stream {
         match &mut self.inner {
             Inner::Tcp(socket) => Pin::new(socket).poll_read(context, buffer),
             Inner::Tls(session) => match Pin::new(session).poll_read(context, buffer) {
-                // Many clients close without TLS's last word. Frames have lengths, so one that was cut is noticed anyway.
+                // Many clients close without a TLS close_notify. Frames carry their length, so truncation is detected
+                // anyway.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
                 read => read,
             },

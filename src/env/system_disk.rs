@@ -14,15 +14,16 @@ use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
 use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume};
 
-/// In the root of an ext file system, which may be any folder of a store. It is no topic, and only root may read or move it.
+/// A directory in the root of an ext file system, which may be mounted at any directory of a store. It is not a topic,
+/// and only root may read or move it.
 const LOST_FOUND: &str = "lost+found";
 
-/// A small file is at most this long; what is longer was not written by a broker.
+/// Size limit of `Disk::read`. A larger metadata file cannot have been written by a broker.
 const SMALL_FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// Threads of one [`Disk::read_in_parallel`], which end with it.
+/// Maximum number of threads that one [`Disk::read_in_parallel`] call uses. They exit when it returns.
 const READER_THREADS_MAX: usize = 16;
-/// What makes starting a thread worth while.
+/// Minimum number of reads that justifies starting a thread.
 const READS_PER_THREAD_MIN: usize = 16;
 
 /// Files of this machine.
@@ -30,7 +31,7 @@ const READS_PER_THREAD_MIN: usize = 16;
 pub struct SystemDisk;
 
 impl Disk for SystemDisk {
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true);
@@ -46,25 +47,27 @@ impl Disk for SystemDisk {
         Ok(Arc::new(SystemFile { file }))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn open_to_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         Ok(Arc::new(SystemFile { file: fs::File::open(path)? }))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn open_for_random_reads(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let file = fs::File::open(path)?;
         rustix::fs::fadvise(&file, 0, None, Advice::Random)?;
         Ok(Arc::new(SystemFile { file }))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let file = fs::File::open(path)?;
         let len = file.metadata()?.len();
         if len > SMALL_FILE_BYTES_MAX {
-            let message =
-                format!("{}: {len} bytes, more than the {SMALL_FILE_BYTES_MAX} of a small file", path.display());
+            let message = format!(
+                "{}: {len} bytes, more than the limit of {SMALL_FILE_BYTES_MAX} for a small file",
+                path.display()
+            );
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
         let mut content = Vec::new();
@@ -72,7 +75,7 @@ impl Disk for SystemDisk {
         Ok(content)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         let temporary = sibling(path, ".new");
@@ -82,7 +85,7 @@ impl Disk for SystemDisk {
         if let Some(previous) = keep_previous
             && path.exists()
         {
-            // A hard link, not a rename: at no moment is there no file under the real name.
+            // Use a hard link instead of a rename, so that a file always exists under the real name.
             let link = sibling(previous, ".new");
             self.remove(&link)?;
             fs::hard_link(path, &link)?;
@@ -92,7 +95,7 @@ impl Disk for SystemDisk {
         self.sync_dir(dir)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn remove(&self, path: &Path) -> io::Result<()> {
         match fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -107,7 +110,7 @@ impl Disk for SystemDisk {
         }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         fs::create_dir_all(path)
     }
@@ -120,12 +123,12 @@ impl Disk for SystemDisk {
         let mut entries = Vec::new();
         for entry in dir {
             let entry = entry?;
-            // Removed between the listing and the look at it: then it is not there.
+            // Skip an entry that was removed after the directory was listed.
             let metadata = match entry.metadata() {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 other => other?,
             };
-            // Names that are not UTF-8 are nobody's of ours.
+            // The broker creates only UTF-8 names, so other names can be skipped.
             let Ok(name) = entry.file_name().into_string() else { continue };
             if name == LOST_FOUND {
                 continue;
@@ -148,7 +151,7 @@ impl Disk for SystemDisk {
         let read_remaining = || numbers().take_while(|number| *number < count).for_each(read);
         thread::scope(|scope| {
             for _ in 1..READER_THREADS_MAX.min(count / READS_PER_THREAD_MIN) {
-                // With fewer threads it only takes longer.
+                // If a thread cannot be spawned, the remaining threads do its work.
                 let _started = thread::Builder::new().name("start".to_owned()).spawn_scoped(scope, read_remaining);
             }
             read_remaining();
@@ -159,12 +162,12 @@ impl Disk for SystemDisk {
         path.exists()
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         fs::File::open(path)?.sync_all()
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn volume(&self, path: &Path) -> io::Result<Arc<dyn Volume>> {
         let dir = fs::File::open(path)?;
         let can_replace_file_syncs = is_ext4(dir.metadata()?.dev()) && syncfs_reports_all_errors();
@@ -192,13 +195,13 @@ impl Disk for SystemDisk {
         Ok(fs::metadata(path)?.ino())
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn boot_id(&self) -> Option<String> {
         let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         Some(id.trim().to_owned()).filter(|id| !id.is_empty())
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
         let dir = DirLock::acquire(parent_dir(path)?, FlockOperation::NonBlockingLockExclusive)?;
         if !path.exists() {
@@ -213,7 +216,7 @@ impl Disk for SystemDisk {
         Ok(Box::new(SystemLock { _file: file.into(), _in_process_lock: in_process_lock, _dir_lock: dir }))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
         if !path.exists() {
             return Ok(None);
@@ -229,13 +232,13 @@ impl Disk for SystemDisk {
         Ok(Box::new(DirLock::acquire(path, FlockOperation::NonBlockingLockExclusive)?))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
     }
 }
 
-/// How it says that somebody else holds a lock.
+/// Maps the error codes for a lock held by another process to `WouldBlock`.
 fn would_block(errno: rustix::io::Errno) -> io::Error {
     match errno {
         rustix::io::Errno::ACCESS | rustix::io::Errno::AGAIN => io::Error::from(io::ErrorKind::WouldBlock),
@@ -267,7 +270,7 @@ impl File for SystemFile {
             rustix::io::ReadWriteFlags::NOWAIT,
         );
         match read {
-            // A short read means that the rest is not cached; the caller asks again where waiting is allowed.
+            // A short read means that the rest is not cached. The caller retries where blocking is allowed.
             Ok(read) => Ok(read == wanted),
             Err(rustix::io::Errno::AGAIN) => Ok(false),
             // File systems without NOWAIT: every read counts as one that may wait.
@@ -276,7 +279,8 @@ impl File for SystemFile {
         }
     }
 
-    /// Reads it, which costs ext4 and XFS no access to the device. `POSIX_FADV_WILLNEED` would take small pages, into which a write is no faster.
+    /// Reads the range into the page cache, which needs no device access on ext4 and XFS. `POSIX_FADV_WILLNEED` would
+    /// allocate small pages, which do not speed up writes.
     fn prefault(&self, range: std::ops::Range<u64>) {
         const CHUNK_BYTES: usize = 64 << 10;
         const EXT4: rustix::fs::FsWord = 0xEF53;
@@ -315,7 +319,7 @@ impl File for SystemFile {
 }
 
 impl SystemFile {
-    /// For file systems without holes: writes only where something stands.
+    /// Fallback for file systems that cannot punch holes. Overwrites only the chunks that are not already zero.
     fn write_zeros(&self, offset: u64, len: u64) -> io::Result<()> {
         let zeros = [0u8; 64 * 1024];
         let mut found = [0u8; 64 * 1024];
@@ -339,9 +343,10 @@ struct SystemVolume {
     can_replace_file_syncs: bool,
 }
 
-/// `syncfs` of ext4 empties the device's cache. That of ext2 never does, nor XFS's when its journal is clean; Btrfs takes much longer
-/// for it than for a file, and who stacks file systems loses errors.
-#[expect(clippy::disallowed_methods, reason = "this is the door")]
+/// Returns whether the device is mounted as ext4, whose `syncfs` flushes the device's cache. On ext2 it never does, and
+/// on XFS it does not if the journal is clean. On Btrfs it is much slower than an fsync, and stacked file systems lose
+/// errors.
+#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 fn is_ext4(device: u64) -> bool {
     let number = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -368,7 +373,7 @@ impl Volume for SystemVolume {
 }
 
 struct SystemLock {
-    /// Closing the file gives the POSIX lock back; dropped before the entries below.
+    /// Closing the file releases the POSIX lock. It must be dropped before the fields below.
     _file: OwnedFd,
     _in_process_lock: InProcessLock,
     _dir_lock: DirLock,
@@ -376,14 +381,15 @@ struct SystemLock {
 
 impl LockGuard for SystemLock {}
 
-/// A lock on the folder itself (`flock`): it belongs to this opening of the folder, so it keeps out this process as well as others, and it is
-/// that of the folder and not of a name. Java does not look at it.
+/// An `flock` on a directory. It belongs to the open file description, so it excludes this process as well as others,
+/// and it applies to the directory under any name. Java does not check this lock.
 struct DirLock {
     dir: OwnedFd,
 }
 
 impl Drop for DirLock {
-    /// Closing is not enough: a child process that another thread is starting shares the opening until its `exec`.
+    /// Unlocks explicitly. Closing is not enough, because a child that another thread is spawning shares the descriptor
+    /// until its `exec`.
     fn drop(&mut self) {
         let _closed_anyway = rustix::fs::flock(&self.dir, FlockOperation::Unlock);
     }
@@ -392,7 +398,7 @@ impl Drop for DirLock {
 impl LockGuard for DirLock {}
 
 impl DirLock {
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn acquire(dir: &Path, operation: FlockOperation) -> io::Result<DirLock> {
         let dir = fs::File::open(dir)?;
         rustix::fs::flock(&dir, operation).map_err(would_block)?;
@@ -404,9 +410,9 @@ fn parent_dir(path: &Path) -> io::Result<&Path> {
     path.parent().ok_or_else(|| io::ErrorKind::InvalidInput.into())
 }
 
-/// The lock files that this process holds, by device and inode. POSIX locks do not exclude their own process, and closing any opening of the file
-/// gives them back: so whoever finds the file here must not even open it. The lock on the folder does not see two folders with one file,
-/// as a copy made of hard links has it.
+/// The lock files that this process holds, by device and inode. POSIX locks do not exclude their own process, and
+/// closing any descriptor of the file releases them, so a file listed here must not even be opened again. The directory
+/// lock does not cover two directories that share one lock file through a hard link.
 static LOCKED_FILES: LazyLock<Mutex<Vec<(u64, u64)>>> = LazyLock::new(Mutex::default);
 
 struct InProcessLock {
@@ -433,7 +439,7 @@ impl Drop for InProcessLock {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "the test makes what the disk finds")]
+#[expect(clippy::disallowed_methods, reason = "the tests create their files directly")]
 mod tests {
     use super::*;
 
@@ -489,7 +495,7 @@ mod tests {
             let refused = SystemDisk.lock(&taken.join("lock")).err().map(|error| error.kind());
             assert_eq!(refused, Some(io::ErrorKind::WouldBlock), "{}", taken.display());
         }
-        assert!(is_locked(&store.join("lock")), "who was refused has not given back what the owner has");
+        assert!(is_locked(&store.join("lock")), "a failed attempt must not release the owner's lock");
         drop(lock);
         assert!(!is_locked(&store.join("lock")));
         drop(SystemDisk.lock(&link.join("lock")).unwrap());

@@ -10,22 +10,22 @@ use tokio_rustls::TlsAcceptor;
 
 use super::Stream;
 
-/// The type of the record with which every TLS client begins. No plaintext protocol of ours begins so.
+/// The first byte that every TLS client sends. None of the supported plaintext protocols starts with it.
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 
-/// Whom a port takes.
+/// The kinds of clients that a port accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TlsMode {
-    /// Clients in plaintext.
+    /// Plaintext clients only.
     Disabled,
-    /// Both kinds, told apart by their first byte.
+    /// Both plaintext and TLS clients, distinguished by their first byte.
     Permissive,
-    /// Clients with TLS.
+    /// TLS clients only.
     Enforcing,
 }
 
-/// Why there is no [`Certificate`].
+/// An error in loading or generating a [`Certificate`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CertificateError {
@@ -33,12 +33,12 @@ pub enum CertificateError {
     #[error("there is no certificate in PEM form ({0})")]
     Chain(pem::Error),
     /// The key cannot be read.
-    #[error("there is no unencrypted private key in PEM form ({0}); `openssl pkey` takes a password off")]
+    #[error("there is no unencrypted private key in PEM form ({0}); `openssl pkey` removes a password")]
     Key(pem::Error),
-    /// Both were read, but are of no use.
+    /// The certificate and key were parsed, but do not match or are of an unsupported type.
     #[error("certificate and key do not belong together, or are of an unknown kind ({0})")]
     Unusable(#[from] rustls::Error),
-    /// None could be made.
+    /// A self-signed certificate could not be generated.
     #[error("cannot make a certificate: {0}")]
     Generation(#[from] rcgen::Error),
 }
@@ -48,10 +48,10 @@ pub enum CertificateError {
 pub struct Certificate(Arc<ServerConfig>);
 
 impl Certificate {
-    /// A new one for `localhost`, signed by itself: it encrypts, and proves nothing.
+    /// Generates a self-signed certificate for `localhost`. It provides encryption but no authentication.
     ///
     /// # Errors
-    /// When the operating system gives no random bytes.
+    /// The operating system provides no random bytes.
     pub fn self_signed() -> Result<Certificate, CertificateError> {
         let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
         Certificate::new(
@@ -79,7 +79,7 @@ impl Certificate {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(chain, key)?;
-        // gRPC clients insist on it; who names no protocol is served too.
+        // gRPC clients require ALPN `h2`. Clients that offer no protocol are also served.
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Certificate(Arc::new(config)))
     }
@@ -93,21 +93,22 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Shows `certificate` to the clients that `mode` takes.
+    /// Creates a TLS configuration that presents `certificate` and accepts clients according to `mode`.
     #[must_use]
     pub fn new(mode: TlsMode, certificate: Certificate) -> Tls {
         Tls { mode, certificate: RwLock::new(certificate) }
     }
 
-    /// New connections see this one; open ones go on.
+    /// Replaces the certificate for new connections. Open connections are unaffected.
     pub fn replace(&self, certificate: Certificate) {
         *self.certificate.write().unwrap_or_else(PoisonError::into_inner) = certificate;
     }
 
-    /// Shakes hands if the peer begins with TLS. Waits as long as the peer takes.
+    /// Performs the TLS handshake if the peer starts one. Has no timeout.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] when the mode does not take this peer or the handshake fails; else the socket's.
+    /// [`io::ErrorKind::InvalidData`] if the mode rejects this peer or the handshake fails; otherwise the socket's
+    /// error.
     pub async fn accept(&self, mut stream: Stream) -> io::Result<Stream> {
         let refused = |why| Err(io::Error::new(io::ErrorKind::InvalidData, why));
         match (stream.look_ahead(1).await?.starts_with(&[HANDSHAKE_RECORD_TYPE]), self.mode) {
@@ -116,7 +117,8 @@ impl Tls {
             (false, _) => Ok(stream),
             (true, _) => {
                 let Certificate(config) = self.certificate.read().unwrap_or_else(PoisonError::into_inner).clone();
-                // Boxed, or every connection's task would have room for a handshake all its life.
+                // Boxed, because otherwise every connection's task would reserve memory for the handshake for its whole
+                // lifetime.
                 Box::pin(TlsAcceptor::from(config).accept(stream)).await.map(Stream::encrypted)
             }
         }

@@ -1,9 +1,9 @@
-//! What processes use, as the kernel counts it.
+//! Resource usage of processes, read from `/proc`.
 
 use std::io;
 use std::time::Duration;
 
-/// Numbers of one process, or of several added up.
+/// Resource usage of one process, or the sum for several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// CPU time, user and system.
@@ -31,26 +31,26 @@ impl Usage {
         Usage::read(&format!("/proc/{pid}/stat"))
     }
 
-    /// Memory that a process would give back by its end, in bytes (PSS): a page that several processes have in memory counts for each with its
-    /// share of it, so that the sum over processes is what they need together.
+    /// Returns a process's proportional set size (PSS) in bytes. A shared page is divided among the processes that map
+    /// it, so the sum over processes is their combined memory use.
     ///
     /// # Errors
-    /// There is no such process, it belongs to somebody else, or the kernel does not tell.
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    /// The process does not exist or belongs to another user, or the kernel does not report PSS.
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn proportional_bytes(pid: u32) -> io::Result<u64> {
         let path = format!("/proc/{pid}/smaps_rollup");
         let rollup = std::fs::read_to_string(&path)?;
         parse_pss(&rollup).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, path))
     }
 
-    /// Whether a process runs no more, also when only its parent has not looked yet.
+    /// Returns whether a process has exited, even if its parent has not reaped it yet.
     #[must_use]
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn has_exited(pid: u32) -> bool {
         std::fs::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| is_zombie_or_dead(&stat))
     }
 
-    /// Both together.
+    /// Returns the sum of both usages.
     #[must_use]
     pub fn plus(self, other: Usage) -> Usage {
         Usage {
@@ -60,7 +60,7 @@ impl Usage {
         }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn read(path: &str) -> io::Result<Usage> {
         let stat = std::fs::read_to_string(path)?;
         let tick = rustix::param::clock_ticks_per_second();
@@ -69,7 +69,7 @@ impl Usage {
     }
 }
 
-/// What else the kernel says of this process.
+/// Start time, address space and file descriptor usage of this process.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ProcessInfo {
     /// When it started, in seconds since 1970.
@@ -83,11 +83,11 @@ pub struct ProcessInfo {
 }
 
 impl ProcessInfo {
-    /// This process now.
+    /// Reads the current values for this process.
     ///
     /// # Errors
-    /// There is no `/proc` here.
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    /// `/proc` is not available.
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn now() -> io::Result<ProcessInfo> {
         let (process_stat, system_stat) =
             (std::fs::read_to_string("/proc/self/stat")?, std::fs::read_to_string("/proc/stat")?);
@@ -95,14 +95,15 @@ impl ProcessInfo {
         let (started, virtual_bytes) =
             parse_start_and_vsize(&process_stat, &system_stat, rustix::param::clock_ticks_per_second())
                 .ok_or_else(missing)?;
-        // The one that reads the folder is among them.
+        // Subtract the descriptor that is used to list the directory.
         let open_files = (std::fs::read_dir("/proc/self/fd")?.count() as u64).saturating_sub(1);
         let open_files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         Ok(ProcessInfo { started, virtual_bytes, open_files, open_files_max })
     }
 }
 
-/// Field 22 is the start in ticks since the system's, which `btime` in /proc/stat has; field 23 the size of the address space.
+/// Field 22 is the start time in ticks since boot, and `btime` in /proc/stat is the boot time. Field 23 is the size of
+/// the address space.
 fn parse_start_and_vsize(process_stat: &str, system_stat: &str, ticks_per_second: u64) -> Option<(f64, u64)> {
     let (_, after_name) = process_stat.rsplit_once(") ")?;
     let mut fields = after_name.split_ascii_whitespace().skip(22 - 3);
@@ -112,7 +113,8 @@ fn parse_start_and_vsize(process_stat: &str, system_stat: &str, ticks_per_second
     Some(((Duration::from_secs(booted) + since).as_secs_f64(), fields.next()?.parse().ok()?))
 }
 
-/// proc_pid_stat(5): fields 14 and 15 are user and system time, 20 threads, 24 resident pages; the name in field 2 may hold spaces.
+/// proc_pid_stat(5): fields 14 and 15 are user and system time, 20 threads, 24 resident pages; the name in field 2 may
+/// hold spaces.
 fn parse_usage(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<Usage> {
     let (_, after_name) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();

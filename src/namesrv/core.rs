@@ -1,4 +1,4 @@
-//! A request in, an answer and what else is to be done out: the pure half of the NameServer.
+//! The pure state machine of the NameServer: turns a request into a response and effects.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -20,13 +20,13 @@ use crate::protocol::headers::namesrv as header;
 use crate::protocol::json;
 use crate::remoting::ConnectionId;
 
-/// Routes kept ready; when there are more, all are forgotten and made anew as they are asked for.
+/// Maximum number of cached routes; the cache is cleared when it is full.
 const ROUTE_CACHE_MAX: usize = 100_000;
 
-/// Silent brokers are not looked for more often.
+/// Minimum delay between scans for expired brokers.
 const SCAN_DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// A successful answer.
+/// A successful response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Response {
     /// Header fields.
@@ -35,16 +35,16 @@ pub struct Response {
     pub body: Bytes,
 }
 
-/// What follows from a request or an event.
+/// The side effects of a request or an event.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// What is in this file has changed: write it, then answer.
+    /// A file whose content has changed and must be written before responding.
     pub persist: Option<File>,
-    /// The settings changed: the scan interval may be another.
+    /// Whether the settings changed, which may include the scan interval.
     pub settings_changed: bool,
-    /// Brokers to be told about a new lowest id.
+    /// Notifications to brokers that their group's lowest broker id has changed.
     pub pushes: Vec<MinBrokerChanged>,
-    /// For the log.
+    /// Lines to log.
     pub log_lines: Vec<String>,
 }
 
@@ -54,13 +54,14 @@ pub struct Core {
     table: Table,
     kv: KvConfig,
     settings: Settings,
-    /// Answers to 105 made at `route_cache_revision`; the same topics are asked for by every client every 30 s.
+    /// Encoded route responses (105), valid for `route_cache_revision`. Every client requests the same topics every 30
+    /// s.
     route_cache: HashMap<String, Bytes>,
     route_cache_revision: u64,
 }
 
 impl Core {
-    /// A NameServer without brokers; those of the names in `unwritable` are to get no messages.
+    /// Creates a NameServer without brokers. The broker names in `unwritable` have their write permission wiped.
     #[must_use]
     pub fn new(settings: Settings, kv: KvConfig, unwritable: BTreeSet<String>, limits: Limits) -> Core {
         Core {
@@ -84,7 +85,7 @@ impl Core {
         &self.settings
     }
 
-    /// What a file is to hold.
+    /// Returns the content to write to a file.
     #[must_use]
     pub fn file_content(&self, file: File) -> Vec<u8> {
         match file {
@@ -93,10 +94,10 @@ impl Core {
         }
     }
 
-    /// Answers a request.
+    /// Handles a request.
     ///
     /// # Errors
-    /// What the peer is told instead of an answer.
+    /// Returns the error to send to the peer.
     pub fn handle(
         &mut self,
         request: Request,
@@ -124,23 +125,23 @@ impl Core {
         }
     }
 
-    /// A connection closed.
+    /// Removes the brokers that registered over a closed connection.
     pub fn on_connection_closed(&mut self, connection: ConnectionId, effects: &mut Effects) {
         let removed = self.table.close(connection, &self.settings.rules);
         effects.record_removal("its connection closed", removed);
     }
 
-    /// Time has passed.
+    /// Removes the brokers whose heartbeat has timed out.
     pub fn scan(&mut self, now: Duration, effects: &mut Effects) {
         let removed = self.table.expire(now, &self.settings.rules);
-        effects.record_removal("it was silent too long", removed);
+        effects.record_removal("its heartbeat timed out", removed);
     }
 
-    /// How long to wait for the next scan: at most `scanNotActiveBrokerInterval`, and no longer than until the first broker has been
-    /// silent too long, so that a slave acts as soon as the timeout of its master allows. Java scans up to 5 s later.
+    /// Returns the delay until the next scan: `scanNotActiveBrokerInterval`, or less if a broker expires earlier, so
+    /// that a slave can act as master as soon as its master times out. Java scans up to 5 s later.
     #[must_use]
     pub fn next_scan_delay(&self, now: Duration) -> Duration {
-        // A broker is gone after its timeout, not at it.
+        // A broker expires only when its timeout is exceeded, hence the extra millisecond.
         let until_expiry = self.table.next_expiry().map(|expiry| expiry.saturating_sub(now) + Duration::from_millis(1));
         let interval = self.settings.scan_interval;
         until_expiry.map_or(interval, |until_expiry| until_expiry.max(SCAN_DELAY_MIN).min(interval))
@@ -214,7 +215,7 @@ impl Core {
         let is_unwritable = self.table.is_unwritable(&registration.name);
         let registered = self.table.register(registration, connection, now, &self.settings.rules)?;
         if registered.is_new {
-            let hint = if is_unwritable { "; it gets no messages until mqadmin addWritePerm" } else { "" };
+            let hint = if is_unwritable { "; it stays read-only until you run mqadmin addWritePerm" } else { "" };
             effects.log_lines.push(format!("broker registered: {broker}{hint}"));
         }
         if registered.outdated {
@@ -242,7 +243,7 @@ impl Core {
             }
             TopicsRequest::ByUnit(filter) => topic_list(self.table.unit_topics(filter), None),
             TopicsRequest::Register { topic, queues } => {
-                // Java answers success whatever becomes of it.
+                // Java responds with success even if the topic is ignored.
                 if let Err(refused) = self.table.register_topic(&topic, &queues) {
                     effects.log_lines.push(format!("ignored: {refused}"));
                 }
@@ -250,7 +251,8 @@ impl Core {
             }
             TopicsRequest::Delete { topic, cluster } => {
                 self.table.delete_topic(&topic, cluster.as_deref());
-                // A layout would take up room for ever, and would apply to a new topic of this name.
+                // Delete the queue layout too; it would otherwise use space forever and apply to a new topic of this
+                // name.
                 if !self.table.has_topic(&topic) && self.kv.get(header::QUEUE_LAYOUTS, &topic).is_some() {
                     self.kv.delete(header::QUEUE_LAYOUTS, &topic);
                     effects.persist = Some(File::KeyValues);

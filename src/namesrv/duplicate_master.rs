@@ -1,18 +1,19 @@
-//! Two masters of one name at two addresses: whether both live, and which of them counts.
+//! Resolution of a conflict between two masters with the same broker name. The holder is the registered master, and the
+//! registrant is the new one.
 //!
 //! ```text
-//! 103 of a master, another address has its place, neither state version is newer
-//!   --> 906 to the other one: "where is your master?"   nobody is there, or no master any more --> the new one takes the place
-//!                                                       no answer --> the other one keeps it, and the new one asks again
-//!   --> 28 to both: how long do you run, how long is your log?
-//!           began about the same time --> the longer log has it     else, and with equal logs --> the one that runs longer
+//! a master registers (103), another address holds id 0, and neither state version is newer
+//!   --> ask the holder for its master (906):  unreachable, or no longer a master --> the registrant replaces it
+//!                                             no response --> the holder stays, and the registrant retries
+//!   --> ask both for uptime and commit log length (28):
+//!           similar uptime --> the longer log wins     otherwise, or with equal logs --> the longer uptime wins
 //! ```
 //!
-//! Java lets the last registration win, so that two living masters take the name from each other every 30 s. What is asked for here is the same answer at
-//! every NameServer, whichever of the two came to it first, and Java's masters give it too.
+//! Java lets the last registration win, so two live masters replace each other every 30 s. The criteria used here give
+//! the same result at every NameServer, whichever master registered first, and Java masters support these queries too.
 //!
-//! Mostly the one that has long been running is the one that clients know. But when both hosts were without power, or the master is away for a moment, an
-//! old copy may be there first. Its log ends where the other one went on.
+//! Usually the master with the longer uptime is the one that clients know. But after both hosts lose power, or during a
+//! brief outage of the master, a stale replica may start first. Its commit log is then the shorter one.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -24,32 +25,33 @@ use crate::protocol::headers::broker_admin::ExchangeHaInfo;
 use crate::protocol::json;
 use crate::remoting::{CallError, Client, PushError};
 
-/// How long a master may take to answer.
+/// Timeout of a query to a master.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Of two that began within this time neither has served for long: enough for a machine that is slow to start and a recovery, too short for a master
-/// that took over, or was restored, to be put out by the one before it.
+/// Uptimes that differ by less than this are considered similar. It is long enough for a slow boot plus recovery, and
+/// short enough that a master which took over or was restored is not displaced by its predecessor.
 const SIMILAR_UPTIME: Duration = Duration::from_hours(1);
 
-/// What is to become of a registration.
+/// The decision on a conflicting registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConflictDecision {
     /// There is no master at the other address any more.
     HolderGone,
-    /// Both live, and it counts.
+    /// Both masters are alive, and the registrant wins.
     RegistrantWins(Reason),
-    /// Both live, and the other one counts.
+    /// Both masters are alive, and the holder wins.
     HolderWins {
-        /// Why.
+        /// The deciding criterion.
         reason: Reason,
-        /// Its log is longer, too: this one must not have the name when it goes, or messages are out of sight.
+        /// Whether the registrant's log is shorter. If so, it must not take over when the holder stops, because
+        /// messages would become unreachable.
         has_shorter_log: bool,
     },
-    /// One of them does not answer. It is there, perhaps its disk hangs.
+    /// One master accepts connections but does not respond, perhaps because its disk hangs.
     Undecided,
 }
 
-/// Why one of them counts.
+/// The criterion by which a master wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// It has been running longer.
@@ -62,28 +64,28 @@ impl std::fmt::Display for Reason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Reason::Time => "has been running longer",
-            Reason::Log => "has more in its log",
+            Reason::Log => "has a longer commit log",
         })
     }
 }
 
-/// Why there is no answer.
+/// The reason why a query got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QueryError {
-    /// Nobody takes connections there.
+    /// No connection could be established or kept.
     Unreachable,
-    /// Somebody does, and says nothing.
+    /// The broker accepts connections but does not respond.
     Unresponsive,
 }
 
-/// What a master says of itself, as far as it does.
+/// The runtime statistics of a master; a field is `None` if it was not reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct MasterStats {
     uptime: Option<Duration>,
     log_end: Option<u64>,
 }
 
-/// Asks both masters.
+/// Queries both masters and decides which one keeps the broker name.
 pub(super) async fn resolve(client: &Client, registrant: &str, holder: &str) -> ConflictDecision {
     match is_master(client, registrant, holder).await {
         Ok(true) => {}
@@ -92,7 +94,7 @@ pub(super) async fn resolve(client: &Client, registrant: &str, holder: &str) -> 
     }
     match tokio::join!(master_stats(client, registrant), master_stats(client, holder)) {
         (Err(QueryError::Unresponsive), _) | (_, Err(_)) => ConflictDecision::Undecided,
-        // At the address that clients are to get.
+        // The registrant is unreachable at the address that clients would receive.
         (Err(QueryError::Unreachable), _) => {
             ConflictDecision::HolderWins { reason: Reason::Time, has_shorter_log: false }
         }
@@ -100,8 +102,8 @@ pub(super) async fn resolve(client: &Client, registrant: &str, holder: &str) -> 
     }
 }
 
-/// Whoever does not say how long it has been running does not take the place of another one. What is equal is told apart by address, so that all NameServers
-/// decide alike.
+/// Compares two masters. The holder wins if either uptime is unknown. Ties are broken by address, so that all
+/// NameServers agree.
 fn compare((registrant, new): (&str, MasterStats), (holder, old): (&str, MasterStats)) -> ConflictDecision {
     let log_order = new.log_end.zip(old.log_end).map_or(Ordering::Equal, |(new, old)| new.cmp(&old));
     let holder_wins = |reason| ConflictDecision::HolderWins { reason, has_shorter_log: log_order == Ordering::Less };
@@ -118,7 +120,8 @@ fn compare((registrant, new): (&str, MasterStats), (holder, old): (&str, MasterS
     }
 }
 
-/// Whether a master other than the registrant answers there. Brokers before 5.0 do not know the question, but whoever answers lives.
+/// Whether a master other than the registrant responds at `holder`. Brokers before 5.0 do not support the request, but
+/// their error response proves that they are alive.
 async fn is_master(client: &Client, registrant: &str, holder: &str) -> Result<bool, QueryError> {
     let reply = query(client, holder, request::EXCHANGE_BROKER_HA_INFO).await?;
     if reply.code != response::SUCCESS {
@@ -141,14 +144,15 @@ async fn master_stats(client: &Client, broker: &str) -> Result<MasterStats, Quer
 async fn query(client: &Client, address: &str, code: i32) -> Result<Command, QueryError> {
     let request = || Command { code, ..Command::default() };
     let reply = match client.call(address, request(), QUERY_TIMEOUT).await {
-        // An idle connection may end at any time. Whether somebody is there, a new one tells.
+        // An idle connection may close at any time, so retry on a new one to see whether the broker is alive.
         Err(CallError::Closed(_) | CallError::Push(PushError::Closed(_))) => {
             client.call(address, request(), QUERY_TIMEOUT).await
         }
         reply => reply,
     };
     reply.map_err(|error| match error {
-        // Also without a word: a process that hangs does not keep its system from taking connections, and a machine without power takes none.
+        // A connect timeout counts as unreachable too: the kernel still accepts connections for a hung process, but a
+        // powered-off machine accepts none.
         CallError::Connect { .. } | CallError::Closed(_) | CallError::Push(PushError::Closed(_)) => {
             QueryError::Unreachable
         }
@@ -156,7 +160,7 @@ async fn query(client: &Client, address: &str, code: i32) -> Result<Command, Que
     })
 }
 
-/// `[ 1 days, 2 hours, 3 minutes, 4 seconds ]` (Java: `StoreStatsService.getFormatRuntime`).
+/// Parses `[ 1 days, 2 hours, 3 minutes, 4 seconds ]` (Java: `StoreStatsService.getFormatRuntime`).
 fn parse_uptime(text: &str) -> Option<Duration> {
     let numbers: Vec<u64> = text.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [days, hours, minutes, seconds] = numbers[..] else { return None };
@@ -171,7 +175,8 @@ mod tests {
     const MINUTE: &str = "[ 0 days, 0 hours, 1 minutes, 0 seconds ]";
     const SECOND: &str = "[ 0 days, 0 hours, 0 minutes, 1 seconds ]";
 
-    /// Whether the first one counts, and why, whichever of the two holds the name; the addresses are in their order.
+    /// Checks whether `one` wins and for which reason, with each master as the holder in turn. `one` has the lower
+    /// address.
     fn check(one: (&str, Option<u64>), other: (&str, Option<u64>), expected: bool, reason: Reason) {
         let master_stats = |(uptime, log_end): (&str, _)| MasterStats { uptime: parse_uptime(uptime), log_end };
         let (one, other) = (("h1:1", master_stats(one)), ("h2:1", master_stats(other)));

@@ -1,4 +1,4 @@
-//! What a peer is told instead of an answer, and why a NameServer does not start.
+//! Errors that the NameServer returns to peers, and its startup errors.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use crate::protocol::json::JsonError;
 /// A request that is refused, with Java's code ([`Error::code`]) and its remark (`Display`).
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Java's text.
+    /// The request code is not supported; the remark is Java's.
     #[error(" request type {0} not supported")]
     UnknownCode(i32),
     /// A header field is missing or malformed.
@@ -24,24 +24,25 @@ pub enum Error {
     /// A registration cannot be read.
     #[error("the registration cannot be read: {0}")]
     Registration(#[from] RegisterError),
-    /// The body is not what the header says.
+    /// The body's checksum does not match the header.
     #[error("crc32 not match: the header says {expected}, the body has {found}")]
     Checksum {
-        /// The header's.
+        /// The checksum in the header.
         expected: i32,
-        /// The body's.
+        /// The checksum of the body.
         found: i32,
     },
-    /// A registration is not taken.
+    /// A registration was refused.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// Another master of that name lives.
+    /// Another master with the same broker name is alive.
     #[error(
-        "register broker failed: {name} has a master already, which lives at {holder} and {reason} than this one at {address}: stop one of \
-         the two and take it out of its container's file, or give it another brokerName{}",
+        "register broker failed: {name} already has a live master at {holder}, which {reason} than this one at \
+         {address}: stop one of the two and remove it from its container's configuration file, or give it another \
+         brokerName{}",
         if *has_less {
-            ". This one has less in its log and does not take over by itself: if the broker is to be here, stop the other one first, copy its \
-             store, and start this one again"
+            ". This master has a shorter commit log and will not take over automatically: to move the broker here, \
+             stop the other master first, copy its store, and restart this one"
         } else {
             ""
         }
@@ -49,34 +50,35 @@ pub enum Error {
     SecondMaster {
         /// Broker name.
         name: String,
-        /// Where its master is.
+        /// The address of the registered master.
         holder: String,
-        /// Where the registrant is.
+        /// The address of the master that tried to register.
         address: String,
-        /// Why that one is served.
+        /// The reason why the registered master wins.
         reason: Reason,
         /// The registrant's log is shorter.
         has_less: bool,
     },
-    /// Another master of that name has not said what it is.
+    /// Two masters have the same broker name, and one of them does not respond to queries.
     #[error(
-        "register broker failed: {name} has a master at {holder}, and it or this one at {address} takes connections and does not answer, \
-         so nobody knows which of the two counts: try again"
+        "register broker failed: {name} has a master at {holder}, and either it or this one at {address} accepts \
+         connections but does not respond, so the conflict cannot be resolved yet: try again"
     )]
     Undecided {
         /// Broker name.
         name: String,
-        /// Where its master is.
+        /// The address of the registered master.
         holder: String,
-        /// Where the registrant is.
+        /// The address of the master that tried to register.
         address: String,
     },
-    /// A key-value pair is not taken.
+    /// A key-value pair was refused.
     #[error(transparent)]
     KvRefused(#[from] KvRefused),
     /// No broker serves the topic.
     #[error(
-        "No topic route info in name server for the topic: {topic}\nSee https://rocketmq.apache.org/docs/bestPractice/06FAQ for further details."
+        "No topic route info in name server for the topic: {topic}\nSee \
+         https://rocketmq.apache.org/docs/bestPractice/06FAQ for further details."
     )]
     NoRoute {
         /// The topic.
@@ -96,7 +98,7 @@ pub enum Error {
         /// Namespace.
         namespace: String,
     },
-    /// A key nobody may change from outside.
+    /// The key may not be changed remotely.
     #[error("Can not update config in black list: {key}")]
     BlackListed {
         /// The key.
@@ -107,7 +109,7 @@ pub enum Error {
     FixedKey {
         /// The key.
         key: String,
-        /// Whether it exists.
+        /// Whether the NameServer has such a key.
         known: bool,
     },
     /// A value that does not fit its key.
@@ -115,15 +117,15 @@ pub enum Error {
     WrongValue {
         /// The key.
         key: String,
-        /// What was given, cut to 64 characters.
+        /// The given value, truncated to 64 characters.
         value: String,
-        /// What is expected.
+        /// A description of the valid values.
         expected: &'static str,
     },
-    /// A properties text that is none.
+    /// The body is not valid properties text.
     #[error("string2Properties error: line {line} is not key=value")]
     NotProperties {
-        /// Counted from 1; 0 when it is not UTF-8.
+        /// The line number, starting at 1; 0 if the body is not UTF-8.
         line: usize,
     },
     /// The key-value configuration could not be written; the change is in force but would not survive a restart.
@@ -131,13 +133,13 @@ pub enum Error {
     NotWritten {
         /// The file.
         path: String,
-        /// The disk's words.
+        /// The I/O error text.
         reason: String,
     },
-    /// It is stopping, or its task has failed.
+    /// The NameServer is stopping, or its task has failed.
     #[error("the NameServer has stopped")]
     Stopped,
-    /// More requests wait than may.
+    /// The request queue is full.
     #[error("the NameServer has {limit} requests waiting, try again later")]
     Busy {
         /// The limit.
@@ -146,7 +148,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The response code, Java's for the same case.
+    /// Returns the response code, which is the one that Java uses for the same case.
     #[must_use]
     pub fn code(&self) -> i32 {
         match self {

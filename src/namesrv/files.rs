@@ -1,8 +1,10 @@
-//! What a NameServer keeps: the key-value configuration, and beside it the broker names that are closed for writes. Blocks: for the I/O pool.
+//! The NameServer's files: the key-value configuration, and next to it the broker names whose write permission is
+//! wiped. All functions block, so call them on the I/O pool.
 //!
-//! Java's NameServers of one machine share `$HOME/namesrv/kvConfig.json` without knowing, and each write takes the other's keys away. Here
-//! the first that finds or makes the folder has the files, and any other says so and writes nothing. It may get them when the first one has
-//! ended, but only as it has read them: whatever was written since would be lost.
+//! Java NameServers on one machine silently share `$HOME/namesrv/kvConfig.json`, and each write erases the others'
+//! keys. Here the first NameServer that finds or creates the directory locks the files; any other logs a warning and
+//! writes nothing. It may take the lock after the first has stopped, but only if the files are unchanged since it read
+//! them, because it would otherwise overwrite newer data.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,20 +16,20 @@ use super::table::KvConfig;
 use crate::env::{Disk, LockGuard};
 use crate::protocol::json;
 
-/// What the second one is told while the first one runs.
+/// The error text while another NameServer holds the lock.
 const IN_USE_MESSAGE: &str =
     "another NameServer of this machine uses this file: give this one its own with kvConfigPath";
 
-/// And afterwards.
-const CHANGED_MESSAGE: &str = "another NameServer of this machine has changed this file since this one read it: start this one again, or give it its own \
-    with kvConfigPath";
+/// The error text when another NameServer changed the files before releasing the lock.
+const CHANGED_MESSAGE: &str = "another NameServer of this machine has changed this file since this one read it: start this one again, or give \
+     it its own with kvConfigPath";
 
 /// One of the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum File {
-    /// `kvConfigPath`, Java's.
+    /// `kvConfigPath`, in Java's format.
     KeyValues,
-    /// Ours: the names that `mqadmin wipeWritePerm` has closed, as a list.
+    /// The list of broker names closed by `mqadmin wipeWritePerm`; Java has no such file.
     Unwritable,
 }
 
@@ -35,10 +37,10 @@ impl File {
     const ALL: [File; 2] = [File::KeyValues, File::Unwritable];
 }
 
-/// What each file holds; none when there is no such file.
+/// The content of each file; `None` if it does not exist.
 type Contents = [Option<Vec<u8>>; File::ALL.len()];
 
-/// The files, and whether they are this NameServer's.
+/// The NameServer's files and their lock.
 pub(super) struct Files {
     key_values: PathBuf,
     disk: Arc<dyn Disk>,
@@ -48,7 +50,7 @@ pub(super) struct Files {
 #[derive(Default)]
 struct LockState {
     lock: Option<Box<dyn LockGuard>>,
-    /// Without the lock: what they held when they were read.
+    /// The contents at startup, kept while the lock is not held in order to detect changes.
     loaded: Contents,
 }
 
@@ -64,10 +66,10 @@ impl Files {
         }
     }
 
-    /// The key-value configuration and the names that are closed for writes; nothing where there is no file.
+    /// Reads the key-value configuration and the unwritable broker names. A missing file counts as empty.
     pub(super) fn read(&self) -> Result<(KvConfig, BTreeSet<String>), StartError> {
         let mut state = self.state();
-        // Without its folder there is nothing to take away from anybody, and a folder is made only when there is something to keep.
+        // A missing directory holds no data to protect, and it is created only on the first write.
         if self.key_values.parent().is_none_or(|dir| self.disk.exists(dir)) {
             match self.lock() {
                 Ok(lock) => state.lock = Some(lock),
@@ -81,7 +83,7 @@ impl Files {
         let key_values = self.content(File::KeyValues).map_err(|error| read_error(error.to_string()))?;
         let kv_config = key_values.as_deref().map_or_else(|| Ok(KvConfig::default()), json::from_java);
         let kv_config = kv_config.map_err(|error| read_error(error.to_string()))?;
-        // A broker that gets messages too early is no reason to find none at all.
+        // Start even if this file is unreadable: a broker that becomes writable too early is better than no NameServer.
         let unwritable = self.content(File::Unwritable).unwrap_or_else(|error| {
             self.warn_unwritable(&error);
             None
@@ -97,7 +99,7 @@ impl Files {
         Ok((kv_config, names))
     }
 
-    /// The previous key-value configuration stays as `.bak`, as Java's `MixAll.string2File` leaves it.
+    /// Replaces a file. The previous key-value configuration is kept as `.bak`, as Java's `MixAll.string2File` does.
     pub(super) fn replace(&self, file: File, content: &[u8]) -> io::Result<()> {
         if let Some(dir) = self.key_values.parent() {
             self.disk.create_dir(dir)?;
@@ -108,7 +110,7 @@ impl Files {
         self.disk.replace(&path, content, backup.as_deref())
     }
 
-    /// Makes the files this NameServer's if they are not yet.
+    /// Takes the lock if it is not held yet. Fails if the files have changed since they were read.
     fn acquire(&self) -> io::Result<()> {
         let mut state = self.state();
         if state.lock.is_some() {
@@ -142,7 +144,7 @@ impl Files {
 
     fn warn_unwritable(&self, error: &dyn std::fmt::Display) {
         let path = self.path(File::Unwritable);
-        tracing::warn!(path = %path.display(), %error, "brokers may get messages again that mqadmin wipeWritePerm has closed");
+        tracing::warn!(path = %path.display(), %error, "cannot read the list of brokers closed by mqadmin wipeWritePerm; they may become writable again");
     }
 
     fn state(&self) -> MutexGuard<'_, LockState> {

@@ -1,17 +1,17 @@
-//! The NameServer: who serves which topic, and where (Java: module `namesrv`).
+//! The NameServer, which tracks brokers and serves topic routes (Java: module `namesrv`).
 //!
 //! ```text
-//! frame --request (pure, connection's task)--> mailbox --> owner task: core (pure) --> answer
+//! frame --request (pure, connection's task)--> mailbox --> owner task: core (pure) --> response
 //!                                                             |  table: brokers, topics, routes
 //! connection closed, scan timer ------------------------------+  key-value configuration, settings
 //!                                                             |
-//!                                     two masters of one name are asked which was first (rivals)
-//!                                     two small files on the I/O pool (files); pushes (905) to brokers
+//!                                     queries to two masters with one name (duplicate_master)
+//!                                     two small files on the I/O pool (files); notifications (905) to brokers (push)
 //! ```
 //!
-//! Invariants: one task owns the state, so a decision and what follows from it are one step; a change of the key-value
-//! configuration, or of who may be written to, is answered when it is on disk; every request is answered once. Must not know: brokers of this container,
-//! the store.
+//! Invariants: one task owns the state, so a decision and its consequences are one atomic step. The response to a
+//! change of the key-value configuration or of a write permission is sent after the change is on disk. Every request
+//! gets exactly one response. This module must not know about the container's brokers or the store.
 
 mod core;
 mod duplicate_master;

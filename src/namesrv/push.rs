@@ -1,6 +1,6 @@
-//! Tells brokers that the lowest id of their group changed (905, oneway).
+//! Notifications to brokers that the lowest id of their group has changed (905, oneway).
 //!
-//! Best effort, as in Java: brokers also ask for their group every second.
+//! Delivery is best effort, as in Java, because brokers also poll their group's members every second.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::broker_admin::MinBrokerIdChange;
 use crate::remoting::{Client, Transport};
 
-/// Changes that may wait; more are dropped with a log line.
+/// Maximum number of queued notifications; further ones are dropped and logged.
 const WAITING_MAX: usize = 256;
 /// Java gives each push 300 ms.
 const PUSH_TIMEOUT: Duration = Duration::from_millis(300);
@@ -25,7 +25,7 @@ pub(super) struct Pusher {
 impl Pusher {
     pub(super) fn push(&self, change: MinBrokerChanged) {
         if let Err(error) = self.queue.try_send(change) {
-            tracing::warn!(%error, "brokers are not told about their group's new lowest id");
+            tracing::warn!(%error, "dropped a notification to brokers about their group's new lowest id");
         }
     }
 }
@@ -51,9 +51,11 @@ async fn run(client: Client, mut changes: Receiver<MinBrokerChanged>, tasks: Tas
             let sent = tokio::time::timeout(PUSH_TIMEOUT, client.oneway(address, command(&change))).await;
             match sent {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%address, %error, "broker not told about its group's new lowest id"),
+                Ok(Err(error)) => {
+                    tracing::warn!(%address, %error, "cannot notify the broker of its group's new lowest id")
+                }
                 Err(_) => {
-                    tracing::warn!(%address, "broker not told about its group's new lowest id: no connection in time")
+                    tracing::warn!(%address, "cannot notify the broker of its group's new lowest id: connect timed out")
                 }
             }
         }

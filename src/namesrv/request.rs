@@ -1,6 +1,7 @@
-//! Frames to requests: everything that can be said about a request without knowing the table.
+//! Parsing of frames into NameServer requests, with all validation that needs no route table.
 //!
-//! Runs in the task of the connection, so that the JSON of ten thousand topics delays nobody else's route.
+//! Parsing runs in the connection's task, so that the JSON of ten thousand topics does not delay other clients' route
+//! queries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,44 +23,44 @@ const ZONE_MODE: &str = "__ZONE_MODE";
 /// `MixAll.ZONE_NAME`.
 const ZONE_NAME: &str = "__ZONE_NAME";
 
-/// Every request a NameServer answers (`DefaultRequestProcessor`, `ClientRequestProcessor`).
+/// A request that the NameServer supports (`DefaultRequestProcessor`, `ClientRequestProcessor`).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// 105.
+    /// GET_ROUTEINFO_BY_TOPIC (105).
     Route {
         /// The topic.
         topic: String,
-        /// Only brokers of this zone, where they have masters.
+        /// If set, brokers of other zones are left out unless their group has no master.
         zone: Option<String>,
     },
-    /// 106.
+    /// GET_BROKER_CLUSTER_INFO (106).
     Clusters,
-    /// What brokers say about themselves.
+    /// A request sent by a broker.
     Broker(BrokerRequest),
-    /// Topics as tools see and change them.
+    /// An admin request that lists or changes topics.
     Topics(TopicsRequest),
     /// Key-value configuration.
     KeyValue(KeyValueRequest),
-    /// 318: new values by key.
+    /// UPDATE_NAMESRV_CONFIG (318), with the new values by key.
     UpdateSettings(BTreeMap<String, String>),
-    /// 319.
+    /// GET_NAMESRV_CONFIG (319).
     Settings,
 }
 
 /// Requests of brokers.
 #[derive(Clone, Debug, PartialEq)]
 pub enum BrokerRequest {
-    /// 103.
+    /// REGISTER_BROKER (103).
     Register(Box<Registration>),
-    /// 104.
+    /// UNREGISTER_BROKER (104).
     Unregister(BrokerAddress),
-    /// 322: the version of the topics the broker has.
+    /// QUERY_DATA_VERSION (322), with the broker's current topic version.
     QueryVersion(BrokerAddress, DataVersion),
-    /// 904.
+    /// BROKER_HEARTBEAT (904).
     Heartbeat(BrokerAddress),
-    /// 901.
+    /// GET_BROKER_MEMBER_GROUP (901).
     Members {
-        /// Repeated in the answer.
+        /// The cluster name, which is only echoed in the response.
         cluster: String,
         /// Broker name.
         name: String,
@@ -69,33 +70,33 @@ pub enum BrokerRequest {
 /// Requests about topics.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TopicsRequest {
-    /// 206.
+    /// GET_ALL_TOPIC_LIST_FROM_NAMESERVER (206).
     All,
-    /// 224.
+    /// GET_TOPICS_BY_CLUSTER (224).
     ByCluster(String),
-    /// 304.
+    /// GET_SYSTEM_TOPIC_LIST_FROM_NS (304).
     System,
-    /// 311, 312, 313.
+    /// The three unit topic lists (311, 312, 313).
     ByUnit(UnitTopics),
-    /// 217.
+    /// REGISTER_TOPIC_IN_NAMESRV (217).
     Register {
         /// The topic.
         topic: String,
         /// Its queues.
         queues: Vec<QueueData>,
     },
-    /// 216.
+    /// DELETE_TOPIC_IN_NAMESRV (216).
     Delete {
         /// The topic.
         topic: String,
         /// All clusters when absent.
         cluster: Option<String>,
     },
-    /// 205, 327.
+    /// WIPE_WRITE_PERM_OF_BROKER (205) or ADD_WRITE_PERM_OF_BROKER (327).
     SetWritePermission {
         /// Broker name.
         broker: String,
-        /// What to do.
+        /// Whether to wipe or add the permission.
         permission: WritePermission,
     },
 }
@@ -103,7 +104,7 @@ pub enum TopicsRequest {
 /// Requests about the key-value configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyValueRequest {
-    /// 100.
+    /// PUT_KV_CONFIG (100).
     Put {
         /// Namespace.
         namespace: String,
@@ -112,25 +113,25 @@ pub enum KeyValueRequest {
         /// Value.
         value: String,
     },
-    /// 101.
+    /// GET_KV_CONFIG (101).
     Get {
         /// Namespace.
         namespace: String,
         /// Key.
         key: String,
     },
-    /// 102.
+    /// DELETE_KV_CONFIG (102).
     Delete {
         /// Namespace.
         namespace: String,
         /// Key.
         key: String,
     },
-    /// 219.
+    /// GET_KVLIST_BY_NAMESPACE (219).
     Namespace(String),
 }
 
-/// How a broker is named in 104, 322 and 904.
+/// Identifies a broker in unregister (104), version query (322) and heartbeat (904) requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BrokerAddress {
     /// `clusterName`.
@@ -165,7 +166,7 @@ pub fn parse(command: &Command) -> Result<Request, Error> {
     Ok(Request::KeyValue(request))
 }
 
-/// A request of a broker, if it is one.
+/// Parses a broker request; returns `None` for other request codes.
 fn parse_broker(command: &Command) -> Result<Option<BrokerRequest>, Error> {
     let ext = &command.ext;
     Ok(Some(match command.code {
@@ -190,7 +191,7 @@ fn parse_broker(command: &Command) -> Result<Option<BrokerRequest>, Error> {
     }))
 }
 
-/// A request about topics, if it is one.
+/// Parses a topic request; returns `None` for other request codes.
 fn parse_topics(command: &Command) -> Result<Option<TopicsRequest>, Error> {
     let ext = &command.ext;
     Ok(Some(match command.code {
@@ -218,7 +219,7 @@ fn parse_topics(command: &Command) -> Result<Option<TopicsRequest>, Error> {
     }))
 }
 
-/// A request about the key-value configuration, if it is one.
+/// Parses a key-value request; returns `None` for other request codes.
 fn parse_key_value(command: &Command) -> Result<Option<KeyValueRequest>, Error> {
     let ext = &command.ext;
     let namespace_and_key =

@@ -1,4 +1,4 @@
-//! The shell: one task that owns the core, fed by the connections of the port.
+//! The I/O half of the NameServer: one task that owns the core and receives requests from the port's connections.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -27,24 +27,25 @@ use crate::protocol::headers::namesrv::{RegisterBrokerResponse, SecondMasterResp
 use crate::protocol::ids::BrokerId;
 use crate::remoting::{Client, Connection, ConnectionId, ReplySlot, Request, Service, Transport};
 
-/// Requests that may wait for the owner task; further ones are answered with SYSTEM_BUSY.
+/// Maximum number of requests queued for the owner task; further ones get SYSTEM_BUSY.
 const WAITING_MAX: usize = 16_384;
-/// Requests handled before the other events get their turn.
+/// Maximum number of requests handled before other events are polled.
 const BATCH_MAX: usize = 256;
-/// Writes that may wait in the pool. There is one at a time.
+/// Maximum number of writes queued in the I/O pool. Only one write runs at a time.
 const WRITES_MAX: usize = 1;
 
-/// Registrations of masters whose names have another one, that may be looked into at once; further ones are answered with SYSTEM_BUSY.
+/// Maximum number of concurrent duplicate-master checks; further conflicting registrations get SYSTEM_BUSY.
 const DUPLICATE_CHECKS_MAX: usize = 64;
 
-/// How a NameServer is started.
+/// Startup options of a NameServer.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// `kvConfigPath`: the file of the key-value configuration; made when there is something to keep. Beside it stands who is closed for writes.
+    /// `kvConfigPath`: the key-value configuration file, created on the first write. The list of unwritable brokers is
+    /// stored next to it.
     pub kv_config: PathBuf,
-    /// Rules and what tools see of the configuration.
+    /// The routing rules, and the configuration shown to admin tools.
     pub settings: Settings,
-    /// How much may be registered.
+    /// Size limits of the route table.
     pub limits: Limits,
 }
 
@@ -71,7 +72,7 @@ impl From<&config::Namesrv> for Options {
     }
 }
 
-/// The door to a running NameServer; serves any number of ports.
+/// Handle to a running NameServer; it can serve any number of ports.
 #[derive(Clone)]
 pub struct Handle {
     mailbox: Sender<QueuedRequest>,
@@ -80,7 +81,7 @@ pub struct Handle {
     tasks: Tasks,
 }
 
-/// What a NameServer knows, in numbers.
+/// The numbers of brokers and topics that a NameServer knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RouteCounts {
     /// Registered brokers.
@@ -95,7 +96,8 @@ struct SharedCounts {
     topics: AtomicUsize,
 }
 
-/// Connections that ended. Not in the mailbox, which may be full: a close that is lost would keep dead brokers for 120 s.
+/// Closed connections. They bypass the mailbox, which may be full, because a lost close would keep dead brokers in
+/// routes for 120 s.
 #[derive(Debug, Default)]
 struct ClosedConnections {
     connections: Mutex<Vec<ConnectionId>>,
@@ -108,14 +110,14 @@ struct QueuedRequest {
     connection: Connection,
 }
 
-/// A registration of a master whose name has one already, and what came of asking both.
+/// A conflicting master registration, with the decision reached by querying both masters.
 struct DuplicateCheck {
     queued: QueuedRequest,
     holder: String,
     decision: ConflictDecision,
 }
 
-/// Reads the key-value configuration and starts the owner task. The port is bound by whoever starts the process.
+/// Reads the key-value configuration and starts the owner task. The caller binds the port.
 ///
 /// # Errors
 /// The key-value configuration cannot be read.
@@ -154,13 +156,13 @@ pub async fn start(options: Options, env: &Env, transport: &Arc<Transport>) -> R
 }
 
 impl Handle {
-    /// Finishes what was accepted and ends; the listeners are stopped before.
+    /// Finishes pending writes and stops the NameServer. Stop its listeners first.
     pub async fn stop(&self) {
         self.tasks.cancel();
         self.tasks.ended().await;
     }
 
-    /// Whether it still answers; false after [`Handle::stop`] or a panic.
+    /// Whether the NameServer still handles requests; false after [`Handle::stop`] or a panic.
     #[must_use]
     pub fn is_running(&self) -> bool {
         !self.mailbox.is_closed()
@@ -202,7 +204,7 @@ impl Service for Handle {
 
 type WriteFuture = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-/// A request that is answered when its change is on disk.
+/// A response that is held until its change is on disk.
 struct PendingResponse {
     file: File,
     reply: ReplySlot,
@@ -221,14 +223,14 @@ struct NameServerTask {
     counts: Arc<SharedCounts>,
     pusher: Pusher,
     client: Client,
-    /// Registrations that wait for a verdict.
+    /// The number of duplicate-master checks in progress.
     pending_checks: usize,
     check_sender: Sender<DuplicateCheck>,
     finished_checks: Receiver<DuplicateCheck>,
     scan: Interval,
-    /// Their files are to be written.
+    /// Responses whose file write has not started yet.
     unwritten: Vec<PendingResponse>,
-    /// The write under way and who waits for it.
+    /// The write in progress and the responses that wait for it.
     writing: Option<(WriteFuture, Vec<PendingResponse>)>,
 }
 
@@ -244,9 +246,9 @@ impl NameServerTask {
                 outcome = write_finished(&mut self.writing) => self.end_write(&outcome),
                 () = closed.added.notified() => self.handle_closed(),
                 _ = self.scan.tick() => self.scan(),
-                Some(judged) = self.finished_checks.recv() => self.finish_duplicate_check(judged),
-                arrived = self.requests.recv() => match arrived {
-                    Some(arrived) => self.handle_batch(arrived),
+                Some(check) = self.finished_checks.recv() => self.finish_duplicate_check(check),
+                received = self.requests.recv() => match received {
+                    Some(received) => self.handle_batch(received),
                     None => break,
                 },
             }
@@ -281,7 +283,7 @@ impl NameServerTask {
         }
     }
 
-    /// A master's name has one at another address: both are asked, and nobody else waits for that.
+    /// Queries two masters with the same name in a separate task, so that other requests are not delayed.
     fn check_duplicate_master(&mut self, queued: QueuedRequest, holder: String) {
         if self.pending_checks >= DUPLICATE_CHECKS_MAX {
             return queued.reply.respond(error_response(&Error::Busy { limit: DUPLICATE_CHECKS_MAX }));
@@ -291,7 +293,7 @@ impl NameServerTask {
         let (client, check_sender) = (self.client.clone(), self.check_sender.clone());
         let task = async move {
             let decision = duplicate_master::resolve(&client, &address, &holder).await;
-            // An error means that the NameServer has stopped; the dropped request says so.
+            // An error means that the NameServer has stopped; dropping the request responds with an error.
             let _stopped = check_sender.send(DuplicateCheck { queued, holder, decision }).await;
         };
         drop(self.env.tasks.spawn(TaskKind::NameServer, &"namesrv".into(), task));
@@ -302,7 +304,7 @@ impl NameServerTask {
         let Some(new) = registration(&queued) else { return };
         match self.core.table().conflicting_master(new).map(str::to_owned) {
             None => return self.process(queued),
-            // Meanwhile somebody else has the place.
+            // A third master has registered meanwhile, so check again.
             Some(other) if other != holder => return self.handle(queued),
             Some(_) => {}
         }
@@ -317,9 +319,9 @@ impl NameServerTask {
                     name,
                     address,
                     second = holder,
-                    "of two masters of one name the one is served that {reason}"
+                    "two live masters have the same broker name; routing to the one that {reason}"
                 );
-                // It asks again, and hears why it is not served.
+                // This makes the displaced master register again and learn why it is refused.
                 self.pusher.push(MinBrokerChanged {
                     to: vec![holder],
                     name,
@@ -350,7 +352,7 @@ impl NameServerTask {
         let needs_disk = matches!(request, request::Request::KeyValue(_));
         let mut effects = Effects::default();
         let outcome = self.core.handle(request, connection.id(), self.env.clock.monotonic(), &mut effects);
-        // Closed while the registration waited here: its close may have been handled already.
+        // The connection closed while the registration was queued, and that close may already have been handled.
         if is_registration && connection.is_closed() {
             self.core.on_connection_closed(connection.id(), &mut effects);
         }
@@ -399,7 +401,8 @@ impl NameServerTask {
         }
     }
 
-    /// Writes the newest state of a file once for all who wait for that; others are next.
+    /// Starts one write of a file's latest content for all responses that wait for it. Other files are written
+    /// afterwards.
     fn begin_write(&mut self) {
         let Some(file) = self.unwritten.first().map(|waiting| waiting.file) else { return };
         let (waiting, others) =
@@ -423,7 +426,7 @@ impl NameServerTask {
             let path = self.files.path(file).display().to_string();
             let error = outcome.as_ref().err().map(|reason| Error::NotWritten { path, reason: reason.clone() });
             if let Some(error) = &error {
-                tracing::error!(%error, "it is lost when this NameServer stops");
+                tracing::error!(%error, "the change will be lost when this NameServer stops");
             }
             reply.respond(match error {
                 Some(error) if needs_disk => error_response(&error),
@@ -441,7 +444,7 @@ fn registration(queued: &QueuedRequest) -> Option<&Registration> {
     }
 }
 
-/// Ends when the write under way ends; never if there is none.
+/// Waits for the write in progress; never completes if there is none.
 async fn write_finished(writing: &mut Option<(WriteFuture, Vec<PendingResponse>)>) -> Result<(), String> {
     match writing {
         Some((write, _)) => write.await,
@@ -459,7 +462,7 @@ fn success_response(response: Response) -> Command {
     Command { code: response::SUCCESS, ext: response.ext, body: response.body.into(), ..Command::default() }
 }
 
-/// Of a registration, which the log is to know.
+/// Logs a refused registration and builds its error response.
 fn reject_registration(error: &Error) -> Command {
     tracing::warn!(%error, "registration refused");
     error_response(error)

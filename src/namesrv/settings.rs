@@ -11,12 +11,13 @@ use crate::config::keys::Section;
 /// Keys that Java's `DefaultRequestProcessor` never lets anybody change from outside.
 const BLACK_LIST: [&str; 4] = ["configBlackList", "configStorePath", "kvConfigPath", "rocketmqHome"];
 
-/// What is in force now. A change lasts until the next start: the configuration file is the operator's.
+/// The current settings. A remote change lasts until the next restart, because the operator's configuration file is
+/// never rewritten.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// What answers depend on.
+    /// The options that affect responses.
     pub rules: Rules,
-    /// `scanNotActiveBrokerInterval`: how often silent brokers are looked for. Default 5 s.
+    /// `scanNotActiveBrokerInterval`: interval of the scan for expired brokers. Default 5 s.
     pub scan_interval: Duration,
     /// `configBlackList`: keys that may not be changed, besides Java's four.
     pub black_list: Vec<String>,
@@ -36,10 +37,10 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Changes some of them, all or none.
+    /// Applies all of the changes or none.
     ///
     /// # Errors
-    /// A key of the black list, an unknown or fixed key, a value that is none.
+    /// A key is on the black list, unknown or not changeable at run time, or a value is invalid.
     pub fn update(&mut self, changes: &BTreeMap<String, String>) -> Result<(), Error> {
         let mut next = self.clone();
         for key in changes.keys() {

@@ -1,24 +1,25 @@
-//! Every series this program exports, once. docs/reference/metrics.md is made of it, and a sample of another series cannot be written.
+//! Catalogue of all exported metrics. docs/reference/metrics.md is generated from it, and only metrics listed here can
+//! be recorded.
 //!
-//! Names, kinds, units and labels of the first part are those a Java 5.5.0 broker really exports, after its
-//! Prometheus exporter has put units and `_total` behind them; rocketmq.apache.org lists them without. The second part,
-//! `mqcontainer_...`, is our own.
+//! The `rocketmq_...` metrics have the names, kinds, units and labels that a Java 5.5.0 broker actually exports. These
+//! include the unit and `_total` suffixes that its Prometheus exporter appends, which rocketmq.apache.org omits. The
+//! `mqcontainer_...` metrics have no Java counterpart.
 
 use std::fmt::Write;
 
-/// What a series measures.
+/// The Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Grows until its broker starts again.
+    /// A value that only increases, until its broker restarts.
     Counter,
-    /// Goes up and down.
+    /// A value that can rise and fall.
     Gauge,
-    /// Counts by upper bound, with sum and count.
+    /// Observations counted in buckets by upper bound, with their sum and count.
     Histogram,
 }
 
 impl Kind {
-    /// The word of the Prometheus text format.
+    /// Returns the type's name in the Prometheus text format.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -29,32 +30,33 @@ impl Kind {
     }
 }
 
-/// Whose series it is, which decides its base labels.
+/// The component that a metric describes, which determines its base labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// One for each broker: [`BASE_LABELS`].
+    /// One series for each broker, with [`BASE_LABELS`].
     Broker,
-    /// One for each owner of a port, brokers and others: [`BASE_LABELS`], empty where they have no meaning.
+    /// One series for each owner of a port, whether or not it is a broker, with [`BASE_LABELS`]. Labels that do not
+    /// apply are empty.
     Port,
-    /// One for the process: no base labels.
+    /// One series for the process, without base labels.
     Process,
 }
 
-/// Java's base labels and our two, so that master and slave of one name do not collide.
+/// Java's base labels, plus `broker_id` and `broker_role` to distinguish a master from its slaves.
 pub const BASE_LABELS: [&str; 5] = ["cluster", "node_type", "node_id", "broker_id", "broker_role"];
 
-/// One family of series.
+/// A metric family: all series with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Family {
-    /// The name a scrape shows; histograms add `_bucket`, `_sum` and `_count`.
+    /// The exported name. Histograms append `_bucket`, `_sum` and `_count`.
     pub name: &'static str,
-    /// Kind.
+    /// The metric type.
     pub kind: Kind,
-    /// Whose it is.
+    /// The component that the metric describes.
     pub scope: Scope,
     /// Labels besides those of the scope.
     pub labels: &'static [&'static str],
-    /// What it means, with its unit.
+    /// The `# HELP` text: the meaning and unit.
     pub help: &'static str,
 }
 
@@ -70,173 +72,187 @@ macro_rules! families {
                 help: $help,
             };
         )*
-        /// The whole catalogue, in the order of pages.
+        /// All families, in output order.
         pub static ALL: &[&Family] = &[$(&$constant),*];
     };
 }
 
 families! {
     PROCESSOR_WATERMARK = "rocketmq_processor_watermark" Gauge Broker ["processor"]
-        "Requests read and not answered; processor is send, pull (without held long polls) or admin (everything else).";
+        "Requests in flight; processor is send, pull (excluding suspended long polls) or admin (everything else).";
     BROKER_PERMISSION = "rocketmq_broker_permission" Gauge Broker []
         "brokerPermission: 2 write, 4 read, 6 both.";
     TOPIC_NUMBER = "rocketmq_topic_number" Gauge Broker []
-        "Topics, those of the system included.";
+        "Number of topics, including system topics.";
     CONSUMER_GROUP_NUMBER = "rocketmq_consumer_group_number" Gauge Broker []
-        "Consumer groups with settings.";
+        "Number of consumer groups that have a subscription group configuration.";
     MESSAGES_IN = "rocketmq_messages_in_total" Counter Broker ["topic", "message_type", "is_system"]
-        "Messages stored. As in Java a delayed message counts for the schedule topic and, when it is delivered, for its own; what is sent to retry and dead letter topics is left out.";
+        "Messages stored. As in Java, a delayed message counts for the schedule topic and again for its own topic \
+         on delivery. Messages sent to retry and dead letter topics are excluded.";
     THROUGHPUT_IN = "rocketmq_throughput_in_total" Counter Broker ["topic", "message_type", "is_system"]
         "Bytes of the messages stored.";
     MESSAGES_OUT = "rocketmq_messages_out_total" Counter Broker ["topic", "consumer_group", "is_retry", "is_system"]
-        "Messages handed out.";
+        "Messages delivered to consumers.";
     THROUGHPUT_OUT = "rocketmq_throughput_out_total" Counter Broker ["topic", "consumer_group", "is_retry", "is_system"]
-        "Bytes of the messages handed out.";
+        "Bytes of the messages delivered to consumers.";
     MESSAGE_SIZE = "rocketmq_message_size" Histogram Broker ["topic", "message_type", "is_system"]
         "Mean size in bytes of the messages of one put.";
     TOPIC_CREATE_TIME = "rocketmq_topic_create_execution_time_milliseconds" Histogram Broker ["invocation_status", "is_system"]
-        "How long administrators waited for a topic or a list of them to be made or changed and saved.";
+        "Time to create or update a topic, or a list of topics, and persist the change.";
     CONSUMER_GROUP_CREATE_TIME = "rocketmq_consumer_group_create_execution_time_milliseconds" Histogram Broker ["invocation_status"]
-        "How long administrators waited for a consumer group or a list of them to be made or changed and saved.";
+        "Time to create or update a consumer group, or a list of groups, and persist the change.";
     PRODUCER_CONNECTIONS = "rocketmq_producer_connections" Gauge Broker ["language", "version", "protocol_type"]
         "Connections of producers.";
     CONSUMER_CONNECTIONS = "rocketmq_consumer_connections" Gauge Broker ["consumer_group", "language", "version", "consume_mode", "is_system", "protocol_type"]
         "Connections of consumers.";
     POP_REVIVE_IN = "rocketmq_pop_revive_in_message_total" Counter Broker ["consumer_group", "topic", "revive_message_type", "put_status"]
-        "Checkpoints of pops (CK) and acknowledged messages (ACK); a change of the invisible time is one of each.";
+        "POP checkpoints (CK) and acknowledgements (ACK) written; a change of the invisible time counts as one of \
+         each.";
     POP_REVIVE_OUT = "rocketmq_pop_revive_out_message_total" Counter Broker ["consumer_group", "topic", "queue_id", "revive_message_type"]
-        "Those of them that revival knows of: all, since it learns of each as it is written.";
+        "POP checkpoints and acknowledgements seen by the revive service. Equal to those written, because it sees \
+         each one as it is written.";
     POP_REVIVE_RETRY = "rocketmq_pop_revive_retry_messages_total" Counter Broker ["consumer_group", "topic", "put_status"]
         "Popped messages that were not acknowledged in time and went to their retry topic.";
     POP_OFFSETS = "rocketmq_pop_offset_buffer_size" Gauge Broker []
-        "Offsets of popping groups that are committed when their checkpoints are safe in the log.";
+        "Consumer offsets of POP groups that will be committed once their checkpoints are durable in the commit log.";
     POP_CHECKPOINTS = "rocketmq_pop_checkpoint_buffer_size" Gauge Broker []
-        "Checkpoints with messages that are not acknowledged.";
+        "POP checkpoints with unacknowledged messages.";
     POP_REVIVE_LAG = "rocketmq_pop_revive_lag_milliseconds" Gauge Broker ["queue_id"]
-        "Checkpoints whose invisible time is over and whose messages have not come again yet; a count, in Java too.";
+        "POP checkpoints whose invisible time has expired and whose messages have not been revived yet. Despite the \
+         name this is a count, as in Java.";
     POP_REVIVE_LATENCY = "rocketmq_pop_revive_latency_milliseconds" Gauge Broker ["queue_id"]
-        "For how long the oldest of them has been overdue.";
+        "Time since the invisible time of the oldest overdue POP checkpoint expired.";
     CONSUMER_LAG_MESSAGES = "rocketmq_consumer_lag_messages" Gauge Broker ["consumer_group", "topic", "is_retry", "is_system"]
         "Messages stored and not consumed by the group.";
     CONSUMER_INFLIGHT_MESSAGES = "rocketmq_consumer_inflight_messages" Gauge Broker ["consumer_group", "topic", "is_retry", "is_system"]
-        "Messages handed out and not consumed.";
+        "Messages delivered to the group but not yet consumed.";
     CONSUMER_READY_MESSAGES = "rocketmq_consumer_ready_messages" Gauge Broker ["consumer_group", "topic", "is_retry", "is_system"]
-        "Messages stored and not handed out.";
+        "Messages stored but not yet delivered to the group.";
     CONSUMER_LAG_LATENCY = "rocketmq_consumer_lag_latency_milliseconds" Gauge Broker ["consumer_group", "topic", "is_retry", "is_system"]
         "Age of the oldest message not consumed.";
     CONSUMER_QUEUEING_LATENCY = "rocketmq_consumer_queueing_latency_milliseconds" Gauge Broker ["consumer_group", "topic", "is_retry", "is_system"]
-        "Age of the oldest message not handed out.";
+        "Age of the oldest message not yet delivered to the group.";
     SEND_TO_DLQ_MESSAGES = "rocketmq_send_to_dlq_messages_total" Counter Broker ["consumer_group", "topic", "is_system"]
         "Messages that went to the dead letter queue.";
     HALF_MESSAGES = "rocketmq_half_messages" Gauge Broker ["topic"]
-        "Open transactions, at the broker that checks them.";
+        "Open transactions, reported by the broker that checks them back.";
     COMMIT_MESSAGES = "rocketmq_commit_messages_total" Counter Broker ["topic"]
         "Transactions committed.";
     ROLLBACK_MESSAGES = "rocketmq_rollback_messages_total" Counter Broker ["topic"]
         "Transactions rolled back.";
     FINISH_MESSAGE_LATENCY = "rocketmq_finish_message_latency_milliseconds" Histogram Broker ["topic"]
-        "From the birth of a message to its commit, in milliseconds (Java puts seconds under this name).";
+        "Time from a transactional message's born timestamp to its commit, in milliseconds (Java reports seconds \
+         under this name).";
     RPC_LATENCY = "rocketmq_rpc_latency_milliseconds" Histogram Broker ["protocol_type", "request_code", "response_code", "is_long_polling", "result"]
-        "From the arrival of a request to its answer, in milliseconds.";
+        "Time from the arrival of a request to its response, in milliseconds.";
     PROXY_UP = "rocketmq_proxy_up" Gauge Process ["cluster", "node_type", "node_id", "proxy_mode"]
-        "1 in a process with a Proxy; node_id is the address of its gRPC port, proxy_mode is local beside brokers, else cluster.";
+        "1 in a process with a Proxy. node_id is its gRPC address; proxy_mode is local if the process also runs \
+         brokers, otherwise cluster.";
     STORAGE_SIZE = "rocketmq_storage_size_bytes" Gauge Broker ["storage_type", "storage_medium"]
         "Bytes of this broker's commit log (Java: used bytes of the whole partition).";
     STORAGE_FLUSH_BEHIND = "rocketmq_storage_flush_behind_bytes" Gauge Broker ["storage_type", "storage_medium"]
-        "Bytes written and not synced yet.";
+        "Commit log bytes written but not yet flushed to disk.";
     STORAGE_DISPATCH_BEHIND = "rocketmq_storage_dispatch_behind_bytes" Gauge Broker ["storage_type", "storage_medium"]
-        "Bytes written and not in the consume queues yet.";
+        "Commit log bytes not yet dispatched to the consume queues.";
     STORAGE_MESSAGE_RESERVE_TIME = "rocketmq_storage_message_reserve_time_milliseconds" Gauge Broker ["storage_type", "storage_medium"]
         "Age of the oldest message.";
     TIMER_ENQUEUE_LAG = "rocketmq_timer_enqueue_lag" Gauge Broker ["storage_type", "storage_medium"]
-        "Timers stored and not in the wheel yet. A broker has the series of timers from its first timer on.";
+        "Timer messages stored but not yet in the timer wheel. A broker exports timer metrics only after its first \
+         timer message.";
     TIMER_ENQUEUE_LATENCY = "rocketmq_timer_enqueue_latency_milliseconds" Gauge Broker ["storage_type", "storage_medium"]
-        "How far the wheel is behind the timers that are stored.";
+        "Time by which the timer wheel lags behind the stored timer messages.";
     TIMER_DEQUEUE_LAG = "rocketmq_timer_dequeue_lag" Gauge Broker ["storage_type", "storage_medium"]
-        "Timers in the wheel, due or not, as in Java.";
+        "Timer messages in the timer wheel, whether due or not, as in Java.";
     TIMER_DEQUEUE_LATENCY = "rocketmq_timer_dequeue_latency_milliseconds" Gauge Broker ["storage_type", "storage_medium"]
-        "For how long the oldest timer has been due.";
+        "Time for which the oldest undelivered timer message has been due.";
     TIMING_MESSAGES = "rocketmq_timing_messages" Gauge Broker ["storage_type", "storage_medium", "topic"]
-        "Timers that wait, less the recalls that do.";
+        "Pending timer messages minus pending recalls.";
     TIMER_ENQUEUED = "rocketmq_timer_enqueue_total" Counter Broker ["storage_type", "storage_medium", "topic"]
-        "Timers and recalls that have entered the wheel.";
+        "Timer messages and recalls that have entered the timer wheel.";
     TIMER_DEQUEUED = "rocketmq_timer_dequeue_total" Counter Broker ["storage_type", "storage_medium", "topic"]
-        "Timers and recalls that have left it: delivered, recalled or copied forward.";
+        "Timer messages and recalls that have left the timer wheel: delivered, recalled or rolled forward.";
     DELAY_MESSAGE_LATENCY = "rocketmq_delay_message_latency_seconds" Histogram Broker ["storage_type", "storage_medium", "topic"]
-        "For how long timers were to wait when they entered the wheel.";
+        "Remaining delay of timer messages when they entered the timer wheel.";
     TIMER_MESSAGE_SNAPSHOT = "rocketmq_timer_message_snapshot" Gauge Broker ["storage_type", "storage_medium", "timer_bound_s"]
-        "Timers and recalls that are due within so many seconds, and not within the bound before.";
+        "Timer messages and recalls that are due within timer_bound_s seconds but after the next lower bound.";
 
     BROKER_UP = "mqcontainer_broker_up" Gauge Broker []
-        "1 while the broker does what it is there for, else 0: a master takes messages, a member of a DLedger group takes them or knows the leader that does, a slave serves.";
+        "1 while the broker fulfils its role, otherwise 0: a master accepts messages, a DLedger member accepts them \
+         or knows the leader, a slave serves clients.";
     BROKER_WRITABLE = "mqcontainer_broker_writable" Gauge Broker []
-        "1 while messages are stored here: at a master or leader whose disk has room and that has the copies it must have. The maximum by node_id says whether a broker name takes messages.";
+        "1 while the broker accepts messages: it is a master or leader with free disk space and the required \
+         replicas. The maximum by node_id shows whether a broker name accepts messages.";
     BROKER_STATE = "mqcontainer_broker_state" Gauge Broker ["state"]
         "1 for the state the broker is in: starting, joining, serving, failed, stopping, stopped.";
     BROKER_RESTARTS = "mqcontainer_broker_restarts_total" Counter Broker []
-        "How often the broker was started again after a failure.";
+        "Restarts of the broker after a failure.";
     BROKER_START_SECONDS = "mqcontainer_broker_start_seconds" Gauge Broker []
-        "How long its last start took, recovery of the store included.";
+        "Duration of the broker's last start, including store recovery.";
     TRANSACTIONS_GIVEN_UP = "mqcontainer_transactions_given_up_total" Counter Broker ["topic"]
-        "Transactions that no producer has decided in transactionCheckMax checks.";
+        "Transactions discarded because no producer resolved them within transactionCheckMax check-backs.";
     MAILBOX_DEPTH = "mqcontainer_mailbox_depth" Gauge Broker []
-        "Requests that wait for the broker's owner task.";
+        "Requests waiting in the mailbox of the broker's actor task.";
     MAILBOX_REFUSED = "mqcontainer_mailbox_refused_total" Counter Broker []
-        "Requests answered with SYSTEM_BUSY because the mailbox was full.";
+        "Requests rejected with SYSTEM_BUSY because the mailbox was full.";
     LANE_REQUESTS = "mqcontainer_lane_requests" Gauge Broker ["lane"]
-        "Requests of a lane (send, fetch, control) read and not answered, held long polls included.";
+        "Requests in flight in a lane (send, fetch, control), including suspended long polls.";
     LANE_BYTES = "mqcontainer_lane_bytes" Gauge Broker ["lane"]
-        "Bytes of those requests.";
+        "Bytes of the requests in flight in a lane.";
     LANE_REFUSED = "mqcontainer_lane_refused_total" Counter Broker ["lane"]
-        "Requests answered with SYSTEM_BUSY because the lane was full.";
+        "Requests rejected with SYSTEM_BUSY because the lane was full.";
     STAGE_SECONDS = "mqcontainer_stage_seconds" Histogram Broker ["stage"]
-        "Seconds by stage: queue (a request until the owner task takes it), append (one write), flush (one sync), turn (one batch as a whole, answers included).";
+        "Seconds spent per stage: queue (a request's wait in the mailbox), append (one write), flush (one fsync), \
+         turn (one whole batch, including responses).";
     BATCH_REQUESTS = "mqcontainer_batch_requests" Histogram Broker []
-        "Requests the owner task takes at a time.";
+        "Requests that the broker's actor task handles in one batch.";
     BATCH_APPENDS = "mqcontainer_batch_appends" Histogram Broker []
-        "Appends written with one write.";
+        "Appends combined into one commit log write.";
     HELD_PULLS = "mqcontainer_held_pulls" Gauge Broker []
         "Long polls that wait for a message.";
     FLUSH_WAITERS = "mqcontainer_flush_waiters" Gauge Broker []
-        "Answers that wait for a sync or for followers.";
+        "Responses waiting for a flush or for replication.";
     REPLICAS_IN_SYNC = "mqcontainer_replicas_in_sync" Gauge Broker []
-        "Followers of a master that are less than haMaxGapNotInSync behind.";
+        "Replicas that are less than haMaxGapNotInSync behind this master.";
     REPLICAS_EXPECTED = "mqcontainer_replicas_expected" Gauge Broker []
-        "Followers that a master or leader should have: totalReplicas without itself, or those that have followed when they are more, until its next start; of a DLedger group its other members.";
+        "Replicas that a master or leader should have. For a master: totalReplicas minus one or, if higher, the \
+         number of slaves seen since it started. In a DLedger group: the other members.";
     REPLICA_LAG_BYTES = "mqcontainer_replica_lag_bytes" Gauge Broker ["replica"]
-        "Bytes of the log that a follower has not acknowledged, also of one that is away. replica is the broker_id that the follower's own series have, or the host of a Java slave.";
+        "Commit log bytes that a replica has not acknowledged, even if it is disconnected. replica is the broker_id \
+         of the replica's own series, or the host of a Java slave.";
     FOLLOWING = "mqcontainer_following" Gauge Broker []
-        "1 while a slave's link to its master stands.";
+        "1 while a slave is connected to its master.";
     ACTING = "mqcontainer_acting" Gauge Broker []
-        "1 while a slave acts for its master (enableSlaveActingMaster).";
+        "1 while a slave is the acting master (enableSlaveActingMaster).";
     RAFT_TERM = "mqcontainer_raft_term" Gauge Broker ["member"]
-        "Term of a member of a DLedger group, which has its own name (n1) as a label.";
+        "Raft term of a DLedger member; the member label is its member name, such as n1.";
     RAFT_ROLE = "mqcontainer_raft_role" Gauge Broker ["role", "member"]
-        "1 for what a member of a DLedger group is in its term: follower, pre-candidate, candidate or leader.";
+        "1 for the current Raft role of a DLedger member: follower, pre-candidate, candidate or leader.";
     RAFT_LEADER_KNOWN = "mqcontainer_raft_leader_known" Gauge Broker ["member"]
-        "1 while a member of a DLedger group knows who leads.";
+        "1 while a DLedger member knows the leader of its group.";
     RAFT_COMMIT_OFFSET = "mqcontainer_raft_commit_offset" Gauge Broker ["member"]
-        "Bytes of the log that a majority of a DLedger group holds, as this member knows it.";
+        "Commit log offset replicated to a majority of the DLedger group, as known to this member.";
     RAFT_ELECTIONS_WON = "mqcontainer_raft_elections_won_total" Counter Broker ["member"]
         "Elections this member of a DLedger group has won.";
     REPLICA_ROLE = "mqcontainer_replica_role" Gauge Broker ["role", "replica"]
-        "1 for what a broker under a Controller is: waiting, slave, learner, master or fenced. replica is the id that the Controller has given it.";
+        "1 for the current role of a broker in Controller mode: waiting, slave, learner, master or fenced. replica \
+         is the id assigned by the Controller.";
     MASTER_EPOCH = "mqcontainer_master_epoch" Gauge Broker ["replica"]
-        "The master epoch that a broker under a Controller obeys; it rises with every election.";
+        "Current master epoch of a broker in Controller mode; it increases with every election.";
     SYNC_STATE_SET_SIZE = "mqcontainer_sync_state_set_size" Gauge Broker ["replica"]
-        "Replicas in the SyncStateSet, the master counted. With 1 nobody can take over.";
+        "Replicas in the SyncStateSet, including the master. At 1, no replica can take over.";
     IN_SYNC_STATE_SET = "mqcontainer_in_sync_state_set" Gauge Broker ["replica"]
-        "1 while a broker under a Controller could be elected.";
+        "1 while a broker in Controller mode is in the SyncStateSet and so can be elected.";
     CONTROLLER_REACHABLE = "mqcontainer_controller_reachable" Gauge Broker ["replica"]
-        "1 while the leader of a broker's Controllers answers it.";
+        "1 while the Controller leader responds to this broker.";
     SENDS_REFUSED = "mqcontainer_sends_refused_total" Counter Broker ["reason"]
-        "Sends that stored nothing, by reason: busy, not_available (no master, no leader, disk full), not_permitted, illegal (the message), no_topic or failed.";
+        "Rejected sends, by reason: busy, not_available (no master, no leader, disk full), not_permitted, illegal \
+         (invalid message), no_topic or failed.";
     PUTS_FAILED = "mqcontainer_puts_failed_total" Counter Broker []
         "Messages the store refused.";
     PULLS_MISSED = "mqcontainer_pulls_missed_total" Counter Broker []
         "Pulls that found nothing.";
     SENT_BACK_MESSAGES = "mqcontainer_sent_back_messages_total" Counter Broker ["topic", "consumer_group", "is_system"]
-        "Messages consumers gave back to be tried again.";
+        "Messages that consumers sent back for a retry.";
     DISK_USED = "mqcontainer_disk_used_ratio" Gauge Broker []
         "Used share of the file system that holds the commit log, 0 to 1.";
     QUEUES_DISK_USED = "mqcontainer_queues_disk_used_ratio" Gauge Broker []
@@ -247,7 +263,7 @@ families! {
     PORT_ACCEPTED = "mqcontainer_connections_accepted_total" Counter Port ["port"]
         "Connections accepted.";
     PORT_REFUSED = "mqcontainer_connections_refused_total" Counter Port ["port"]
-        "Connections closed at once because the process had enough.";
+        "Connections closed immediately because the process was at its connection limit.";
     PORT_CLOSED = "mqcontainer_connections_closed_total" Counter Port ["port", "reason"]
         "Connections that ended, by reason.";
     PORT_BYTES_IN = "mqcontainer_received_bytes_total" Counter Port ["port"]
@@ -255,40 +271,41 @@ families! {
     PORT_BYTES_OUT = "mqcontainer_sent_bytes_total" Counter Port ["port"]
         "Bytes written.";
     PORT_FRAMES_IN = "mqcontainer_received_frames_total" Counter Port ["port"]
-        "Frames read; divided by reads it is how many come with one system call.";
+        "Frames read. Divide by mqcontainer_reads_total for frames per system call.";
     PORT_FRAMES_OUT = "mqcontainer_sent_frames_total" Counter Port ["port"]
-        "Frames written; divided by writes it is how many go with one system call.";
+        "Frames written. Divide by mqcontainer_writes_total for frames per system call.";
     PORT_READS = "mqcontainer_reads_total" Counter Port ["port"]
-        "Calls of read that brought bytes.";
+        "Read system calls that returned data.";
     PORT_WRITES = "mqcontainer_writes_total" Counter Port ["port"]
-        "Calls of write that took bytes.";
+        "Write system calls that wrote data.";
 
     OPEN_CONNECTIONS = "mqcontainer_open_connections" Gauge Process []
-        "Connections of the process, both directions, HTTP not counted.";
+        "Inbound and outbound connections of the process, excluding HTTP.";
     REQUEST_BYTES = "mqcontainer_request_bytes" Gauge Process []
-        "Bytes of requests read and not answered, all ports together.";
+        "Bytes of the requests in flight on all ports.";
     PARTIAL_BYTES = "mqcontainer_partial_frame_bytes" Gauge Process []
         "Bytes of frames that have not arrived completely.";
     OUTBOUND_BYTES = "mqcontainer_outbound_bytes" Gauge Process []
-        "Bytes that wait for slow readers.";
+        "Bytes buffered for peers that read slowly.";
     POOL_THREADS = "mqcontainer_io_pool_threads" Gauge Process []
         "Threads of the shared pool for disk work that may block.";
     POOL_RUNNING = "mqcontainer_io_pool_running" Gauge Process []
-        "Threads of the pool that run a job now.";
+        "Threads of the I/O pool that are running a job.";
     POOL_WAITING = "mqcontainer_io_pool_waiting" Gauge Process []
-        "Jobs that wait for a thread of the pool.";
+        "Jobs waiting for a thread of the I/O pool.";
     POOL_SYNCS = "mqcontainer_log_syncs_total" Counter Process []
-        "Syncs made for commit logs. One may serve several brokers of a device.";
+        "Disk syncs (fsync) for commit logs. One sync may cover several brokers on the same device.";
     MEMBERS_STREAMS = "mqcontainer_members_streams" Gauge Process []
-        "Streams to other containers, each for all DLedger groups with members in both.";
+        "Streams to other containers. Each carries the traffic of all DLedger groups with members in both containers.";
     MEMBERS_LETTERS = "mqcontainer_members_letters_total" Counter Process ["outcome"]
-        "What members of DLedger groups say to each other: delivered in this process, sent to another one, or dropped.";
+        "Raft messages between DLedger members, by outcome: delivered within this process, sent to another process, \
+         or dropped.";
     NAMESERVER_REACHABLE = "mqcontainer_nameserver_reachable" Gauge Process ["nameserver"]
-        "1 when the NameServer answered the last request.";
+        "1 if the NameServer responded to the last request.";
     NAMESERVER_REGISTERED = "mqcontainer_nameserver_registered_brokers" Gauge Process ["nameserver"]
-        "Brokers of this container registered there.";
+        "Brokers of this container that are registered with the NameServer.";
     PROXY_CALL_SECONDS = "mqcontainer_proxy_call_seconds" Histogram Process ["method", "code"]
-        "From the arrival of a gRPC call to its end, by the code that it was answered with; long polls and streams with all their time.";
+        "Duration of gRPC calls, by method and response code. Long polls and streams count with their full duration.";
     PROXY_CONNECTIONS = "mqcontainer_proxy_connections" Gauge Process []
         "Open gRPC connections.";
     PROXY_SESSIONS = "mqcontainer_proxy_sessions" Gauge Process []
@@ -296,27 +313,29 @@ families! {
     PROXY_LONG_POLLS = "mqcontainer_proxy_long_polls" Gauge Process []
         "Calls that wait for messages.";
     PROXY_LEASES = "mqcontainer_proxy_leases" Gauge Process []
-        "Messages that push consumers have and have not acknowledged.";
+        "Messages delivered to push consumers and not yet acknowledged.";
     PROXY_BYTES = "mqcontainer_proxy_held_bytes" Gauge Process ["kind"]
-        "Bytes of gRPC requests that are not answered (request) and of responses that are not read (response).";
+        "Bytes of gRPC requests in flight (request) and of responses that clients have not read yet (response).";
     CONTROLLER_ROLE = "role" Gauge Process ["address", "group", "peer_id"]
-        "Of a Controller, named as in Java like the next seven: 1 candidate, 2 follower, 3 leader.";
+        "Raft role of a Controller: 1 candidate, 2 follower, 3 leader. This and the next seven metrics have the \
+         Java Controller's names.";
     CONTROLLER_DISK_USAGE = "dledger_disk_usage_bytes" Gauge Process ["address", "group", "peer_id"]
-        "Length of the Controller's file.";
+        "Size of the Controller's Raft log file.";
     CONTROLLER_ACTIVE_BROKERS = "active_broker_num" Gauge Process ["address", "group", "peer_id", "cluster", "broker_set"]
         "Replicas whose heartbeats reach the Controller.";
     CONTROLLER_ELECTIONS = "election_total" Counter Process ["address", "group", "peer_id", "cluster", "broker_set", "election_result"]
         "Elections that the Controller has held: new_master_elected, keep_current_master, no_master_elected.";
     CONTROLLER_REQUESTS = "request_total" Counter Process ["address", "group", "peer_id", "request_type", "request_handle_status"]
-        "Requests to the Controller; failed are those that it could not read or had no room for.";
+        "Requests to the Controller; failed counts those that were malformed or rejected because it was busy.";
     CONTROLLER_REQUEST_LATENCY = "request_latency_microseconds" Histogram Process ["address", "group", "peer_id", "request_type"]
-        "From the arrival of a request at the Controller to its answer.";
+        "Time from the arrival of a request at the Controller to its response.";
     CONTROLLER_APPENDS = "dledger_op_total" Counter Process ["address", "group", "peer_id", "dledger_operation", "dLedger_operation_status"]
-        "Entries that the Controller has made as leader; failed when it stepped down before their commit.";
+        "Raft entries that the Controller appended as leader; failed counts those still uncommitted when it stepped \
+         down.";
     CONTROLLER_APPEND_LATENCY = "dledger_op_latency_microseconds" Histogram Process ["address", "group", "peer_id", "dledger_operation", "dLedger_operation_status"]
-        "From an entry of the Controller to its commit, measured in whole milliseconds.";
+        "Time from appending a Controller entry to its commit, measured in whole milliseconds.";
     CONTROLLER_GROUP_MASTER = "mqcontainer_controller_elected_id" Gauge Process ["address", "group", "peer_id", "cluster", "broker_set"]
-        "Id of the replica that the Controller has as master; 0 while there is none.";
+        "Id of the replica that the Controller has elected master; 0 while there is none.";
     PROCESS_CPU = "process_cpu_seconds_total" Counter Process []
         "CPU time of the process, user and system, in seconds.";
     PROCESS_MEMORY = "process_resident_memory_bytes" Gauge Process []
@@ -334,22 +353,22 @@ families! {
     BUILD_INFO = "mqcontainer_build_info" Gauge Process ["version"]
         "1, with the version of the program.";
     SERIES_LEFT_OUT = "mqcontainer_series_left_out" Gauge Process []
-        "Topics, and pairs of topic and group, without series of their own: what they have is in the sums under (others).";
+        "Topics and topic-group pairs that have no series of their own; their values are summed under (others).";
 }
 
-/// What stands before the table.
+/// The text of the generated document that precedes the table.
 const INTRODUCTION: &str = "# Metrics
 
 [Monitoring](../operations/monitoring.md) explains how to query and interpret these series.
 
-This page is made from `src/observe/catalogue.rs` by `cargo run -- check --metrics > docs/reference/metrics.md`; a test keeps them equal.
-`rocketmq_...` are the names a Java 5.5.0 broker exports; `mqcontainer_...` are our own.
+This document is generated from `src/observe/catalogue.rs` by `cargo run -- check --metrics > docs/reference/metrics.md`; a test keeps them equal.
+`rocketmq_...` are the names a Java 5.5.0 broker exports; `mqcontainer_...` have no Java counterpart.
 
 | Name | Kind | Of | Labels | Meaning |
 |---|---|---|---|---|
 ";
 
-/// docs/reference/metrics.md.
+/// Generates the content of docs/reference/metrics.md.
 #[must_use]
 pub fn document() -> String {
     let mut markdown = INTRODUCTION.to_owned();

@@ -1,8 +1,9 @@
 //! The response to one scrape, rendered while it is read.
 //!
 //! The exporter cannot remove a series, and it copies all series of a recorder to render them. So whatever belongs to a
-//! broker, port, topic or group is recorded in short-lived recorders: each takes a slice of one family, is rendered, and
-//! is dropped. Families stay contiguous, as both formats require, and a response of any size needs the memory of one slice.
+//! broker, port, topic or group is recorded in short-lived recorders: each takes a slice of one family, is rendered,
+//! and is dropped. Families stay contiguous, as both formats require, and a response of any size needs the memory of
+//! one slice.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use metrics_exporter_prometheus::{LabelSet, PrometheusBuilder, PrometheusRecorde
 use super::catalogue::{self, BASE_LABELS, Family, Kind};
 use super::recorder::{self, METADATA, ProcessMetrics};
 
-/// A piece of the response ends after the source that reaches this size. Other tasks run between two pieces.
+/// A chunk of the response ends after the source that reaches this size. Other tasks run between chunks.
 const CHUNK_BYTES: usize = 32 * 1024;
 
 /// Series in one short-lived recorder. Rendering them does not yield, so this bounds the delay for other tasks.
@@ -58,7 +59,7 @@ pub struct Exposition {
     output: Output,
 }
 
-/// A histogram that is already counted.
+/// A histogram whose values are already counted into buckets.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Buckets<'a, B> {
     /// Upper bounds, ascending.
@@ -96,9 +97,9 @@ impl Exposition {
         }
     }
 
-    /// Adds a counter of the process that has a fraction; the counters of `metrics` are integers.
+    /// Adds a process counter with a fractional value, which the integer counters of the `metrics` crate cannot hold.
     pub fn fractional_counter(&mut self, family: &'static Family, value: f64) {
-        debug_assert!(family.kind == Kind::Counter, "{} is no counter", family.name);
+        debug_assert!(family.kind == Kind::Counter, "{} is not a counter", family.name);
         if self.wants(&[family]) {
             let (mut text, labels) = (self.header(), label_set(&key(family, None, &[])));
             write_metric_line::<&str, _>(&mut text, family.name, None, &labels, None, value, None);
@@ -131,7 +132,7 @@ impl Exposition {
         self.output.extend(text.lines());
     }
 
-    /// The family's `# HELP` and `# TYPE` lines at the first call, and nothing afterwards.
+    /// Returns the family's `# HELP` and `# TYPE` lines on the first call, and an empty string afterwards.
     fn header(&mut self) -> String {
         let mut text = String::new();
         if !std::mem::replace(&mut self.has_header, true) {
@@ -196,18 +197,18 @@ fn open_metrics_line(line: &str) -> Option<String> {
     bound.bytes().all(|byte| byte.is_ascii_digit()).then(|| format!("{series}.0\"}} {value}"))
 }
 
-/// A response, piece by piece.
+/// The body of a `/metrics` response, as an iterator of chunks.
 pub struct ScrapeResponse {
     sources: Vec<Source>,
     families: std::slice::Iter<'static, &'static Family>,
-    /// The source to call next.
+    /// Index of the source to call next.
     source: usize,
-    /// `None` after the last piece.
+    /// The family being rendered, or `None` after the last chunk.
     current: Option<Exposition>,
 }
 
 impl ScrapeResponse {
-    /// The series of the long-lived recorder as of now, followed by those of the sources.
+    /// Creates a response with the current series of the long-lived recorder, followed by those of the sources.
     #[must_use]
     pub fn new(format: Format, process: &ProcessMetrics, sources: Vec<Source>) -> ScrapeResponse {
         let mut output = Output { format, text: String::new() };
@@ -242,7 +243,7 @@ impl Iterator for ScrapeResponse {
     }
 }
 
-/// A count as a sample; exact up to 2^53, as everything in Prometheus.
+/// Converts a count to a sample value. Like all Prometheus values, it is exact up to 2^53.
 #[must_use]
 #[expect(clippy::cast_precision_loss, reason = "samples are floating point")]
 pub fn to_sample(value: u64) -> f64 {
@@ -262,7 +263,7 @@ mod tests {
         String::from_utf8(chunks).unwrap()
     }
 
-    /// The page without comments.
+    /// Renders the samples that `fill` adds and compares the lines, ignoring comments.
     fn check(fill: impl Fn(&mut Exposition) + Send + 'static, expected: &[&str]) {
         let out = text(Format::Text, vec![Box::new(fill)]);
         let lines: Vec<&str> = out.lines().filter(|line| !line.starts_with('#')).collect();
@@ -346,7 +347,8 @@ mod tests {
         );
     }
 
-    /// Families stand together however many have samples of them, and the page is never in memory as a whole.
+    /// Each family stays contiguous even when many sources add to it, and the whole response is never in memory at
+    /// once.
     #[test]
     fn large_response_is_rendered_in_chunks() {
         let source = |number: usize| -> Source {
@@ -377,7 +379,8 @@ mod tests {
         let out = text(Format::OpenMetrics, vec![source]);
         let help = catalogue::POOL_SYNCS.help;
         let expected = format!(
-            "# HELP mqcontainer_log_syncs {help}\n# TYPE mqcontainer_log_syncs counter\nmqcontainer_log_syncs_total 7\n# EOF\n"
+            "# HELP mqcontainer_log_syncs {help}\n# TYPE mqcontainer_log_syncs counter\nmqcontainer_log_syncs_total \
+             7\n# EOF\n"
         );
         assert_eq!(out, expected);
     }

@@ -1,4 +1,4 @@
-//! The one HTTP endpoint: a small bounded server for pages that are read, never written.
+//! A small read-only HTTP server with limits on connections and time.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -23,40 +23,40 @@ use tokio::net::TcpListener;
 
 use crate::env::{self, AcceptedConnection, Acceptor, ConnectionLimit, Permit, TaskKind, Tasks, WhenFull};
 
-/// Connections open at once; further ones wait in the kernel.
+/// Maximum number of open connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: u64 = 64;
 
-/// A request's head must arrive in this time.
+/// Time limit for receiving a request's headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection takes requests for so long, whoever is at the other end.
+/// Maximum time for which any connection accepts new requests.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The answer that is under way then has this long to arrive.
+/// Extra time to finish the response that is in progress when `CONNECTION_TIMEOUT` expires.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Connections the kernel keeps until they are accepted.
+/// Length of the listen backlog.
 const BACKLOG: i32 = 128;
 
-/// One answer.
+/// A response produced by a route.
 pub struct HttpResponse {
-    /// 200, 503, ...
+    /// The HTTP status code.
     pub status: u16,
     /// Media type.
     pub content_type: &'static str,
-    /// The text.
+    /// The response body.
     pub body: Content,
 }
 
-/// The text of a page.
+/// The body of a response.
 pub enum Content {
-    /// As a whole.
+    /// A body that is complete in memory.
     Whole(String),
-    /// Made while it is sent, and compressed for who takes that.
+    /// A body that is generated while it is sent, and compressed if the client accepts gzip.
     Chunks(Chunks),
 }
 
-/// A text, piece by piece.
+/// An iterator over the chunks of a response body.
 pub type Chunks = Box<dyn Iterator<Item = Bytes> + Send>;
 
 impl From<String> for Content {
@@ -76,27 +76,28 @@ impl HttpResponse {
     pub const OPEN_METRICS: &'static str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 }
 
-/// What is asked for.
+/// The parts of a request that routes need.
 #[derive(Clone, Copy, Debug)]
 pub struct HttpRequest<'a> {
-    /// `/metrics`.
+    /// The path, such as `/metrics`.
     pub path: &'a str,
-    /// What stands behind the question mark.
+    /// The query string, without the question mark.
     pub query: &'a str,
-    /// The media types that are understood (`Accept`).
+    /// The value of the `Accept` header.
     pub accept: &'a str,
 }
 
-/// A page that is being made.
+/// The future that a route returns. It resolves to `None` for an unknown path.
 pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Option<HttpResponse>> + Send + 'a>>;
 
-/// Who has the pages.
+/// The request handlers of an HTTP server.
 pub trait Routes: Send + Sync + 'static {
-    /// The page that is asked for; none when there is no such page.
+    /// Handles a request. The result is `None` if the path is unknown.
     fn handle<'a>(&'a self, http_request: HttpRequest<'a>) -> ResponseFuture<'a>;
 }
 
-/// How much `wanted` is wanted by an `Accept` or `Accept-Encoding`: 0 to 1, and 0 when it is not named.
+/// Returns the quality value (0 to 1) that an `Accept` or `Accept-Encoding` header gives `wanted`, or 0 if it is not
+/// listed.
 #[must_use]
 pub fn quality(accept: &str, wanted: &str) -> f32 {
     let mut best = 0.0_f32;
@@ -110,14 +111,14 @@ pub fn quality(accept: &str, wanted: &str) -> f32 {
     best
 }
 
-/// The value of a name in a query, decoded; none when it is not there.
+/// Returns the decoded value of the query parameter `name`, if present.
 #[must_use]
 pub fn query_parameter(query: &str, name: &str) -> Option<String> {
     let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     pairs.into_iter().find(|(key, _)| *key == name).map(|(_, value)| percent_decode(value))
 }
 
-/// `%2D` and `+` as what they stand for; what stands for nothing stays.
+/// Decodes percent escapes and `+`. Invalid escapes are left unchanged.
 fn percent_decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -133,24 +134,24 @@ fn percent_decode(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// An address that is taken while nobody is answered yet: those who ask wait.
+/// A listener that is bound but not serving yet. Clients wait in the listen backlog.
 pub struct BoundListener {
     listener: TcpListener,
     address: SocketAddr,
 }
 
 impl BoundListener {
-    /// Takes `address`; port 0 takes a free one.
+    /// Binds `address`. Port 0 selects a free port.
     ///
     /// # Errors
-    /// The operating system's, when the address cannot be had.
+    /// Returns the operating system's error if the address cannot be bound.
     pub fn bind(address: SocketAddr) -> io::Result<BoundListener> {
         let listener = env::listen(address, BACKLOG)?;
         let address = listener.local_addr()?;
         Ok(BoundListener { listener, address })
     }
 
-    /// Serves `pages` until `tasks` is cancelled.
+    /// Serves `routes` until `tasks` is cancelled.
     #[must_use]
     pub fn serve(self, routes: Arc<dyn Routes>, tasks: &Tasks) -> Server {
         let BoundListener { listener, address } = self;
@@ -161,21 +162,21 @@ impl BoundListener {
     }
 }
 
-/// The running endpoint; it ends with the tasks it was started under.
+/// A running HTTP server. It stops when its task group is cancelled.
 pub struct Server {
     address: SocketAddr,
 }
 
 impl Server {
-    /// Binds `address` (port 0 takes a free one) and serves `pages` until `tasks` is cancelled.
+    /// Binds `address` (port 0 selects a free port) and serves `routes` until `tasks` is cancelled.
     ///
     /// # Errors
-    /// The operating system's, when the address cannot be had.
+    /// Returns the operating system's error if the address cannot be bound.
     pub fn start(address: SocketAddr, routes: Arc<dyn Routes>, tasks: &Tasks) -> io::Result<Server> {
         Ok(BoundListener::bind(address)?.serve(routes, tasks))
     }
 
-    /// The address with the real port.
+    /// Returns the address, with the port actually bound.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -216,7 +217,7 @@ where
         connection.as_mut().graceful_shutdown();
         tokio::time::timeout(LAST_RESPONSE_TIMEOUT, connection).await.unwrap_or(Ok(()))
     };
-    // Errors are the peer's: it went away or did not speak HTTP.
+    // Errors are caused by the client, which disconnected or sent invalid HTTP, so log them only at debug level.
     tokio::select! {
         () = tasks.cancelled() => {}
         ended = ended => {
@@ -239,7 +240,11 @@ async fn respond(routes: &dyn Routes, request: &Request<Incoming>) -> Response<B
             body: "no such page; / lists them\n".to_owned().into(),
         })
     } else {
-        HttpResponse { status: 405, content_type: HttpResponse::TEXT, body: "pages are only read\n".to_owned().into() }
+        HttpResponse {
+            status: 405,
+            content_type: HttpResponse::TEXT,
+            body: "only GET and HEAD are supported\n".to_owned().into(),
+        }
     };
     let compressed = matches!(routed.body, Content::Chunks(_)) && quality(header(ACCEPT_ENCODING), "gzip") > 0.0;
     let mut response = Response::new(Body::new(routed.body, compressed));
@@ -254,12 +259,12 @@ async fn respond(routes: &dyn Routes, request: &Request<Incoming>) -> Response<B
     response
 }
 
-/// A text on its way.
+/// A response body that is being sent.
 struct Body {
     chunks: Chunks,
-    /// Bytes that are left, when that is known.
+    /// Remaining bytes, if the length is known.
     remaining: Option<u64>,
-    /// Whether others have had their turn since the last piece was made.
+    /// Whether the task has yielded to other tasks since it generated the last chunk.
     has_yielded: bool,
 }
 
@@ -301,7 +306,8 @@ impl hyper::body::Body for Body {
     }
 }
 
-/// A text that is compressed piece by piece. Labels repeat themselves: the fastest way makes a twentieth of them.
+/// Compresses a body chunk by chunk. Metric labels are so repetitive that the fastest level shrinks them about
+/// twentyfold.
 struct GzipChunks {
     chunks: Chunks,
     encoder: Option<GzEncoder<Vec<u8>>>,
@@ -362,7 +368,7 @@ mod tests {
         check("", "gzip", 0.0);
     }
 
-    /// Takes so long to make its only page.
+    /// A route that responds after the given delay.
     struct SlowRoute(Duration);
 
     impl Routes for SlowRoute {
@@ -378,7 +384,8 @@ mod tests {
         }
     }
 
-    /// What comes of a page before the connection ends. The clock stands still while somebody has something to do.
+    /// Checks the body received from a route with this `delay` before the connection closes. The paused clock advances
+    /// only when all tasks are idle.
     async fn check_slow(delay: Duration, expected: &str) {
         let (mut peer, stream) = tokio::io::duplex(1 << 16);
         let permit = ConnectionLimit::new(1, WhenFull::Wait).try_acquire().unwrap();

@@ -1,7 +1,7 @@
-//! Logs: one event a line on stderr or in a file, with fields; `broker=` says whose it is.
+//! Logging: one event per line, with fields, on stderr or in a file. The `broker=` field names the broker concerned.
 //!
-//! Whoever logs never waits: lines go through a bounded queue to a thread of their own (`env::Output`), which says how many had to go when nobody
-//! took them.
+//! Logging never blocks. Lines pass through a bounded queue to a dedicated thread (`env::Output`), which reports how
+//! many were dropped if the reader stalls.
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
@@ -17,52 +17,55 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::config::LogFile;
 use crate::env::{Output, RotatedFile};
 
-/// What is logged when nobody says.
+/// The filter used when none is specified.
 const DEFAULT_FILTER: &str = "info";
-/// The same on a terminal: whoever sits there wants the table of brokers, and to see that they stop.
-/// Targets match by prefix, so the submodule `fd_budget` is excluded explicitly.
+/// The default filter on a terminal, where the user needs only warnings, the table of brokers and the shutdown
+/// messages. Targets match by prefix, so the submodule `fd_budget` is excluded explicitly.
 const TERMINAL_FILTER: &str =
     "warn,mqcontainer::container::process=info,mqcontainer::container::process::fd_budget=warn";
 
-/// How long the end of the process waits for a reader that takes nothing.
+/// Maximum time that the process waits at exit for a stalled log reader.
 const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why there is no log.
+/// The reason why logging could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A filter that cannot be read.
+    /// The log filter is invalid.
     #[error(transparent)]
     Filter(#[from] BadFilter),
-    /// No thread to write it.
-    #[error("there is no thread to write the log: {0}")]
+    /// The writer thread could not be started.
+    #[error("cannot start the thread that writes the log: {0}")]
     Thread(#[from] io::Error),
 }
 
-/// A filter that cannot be read.
+/// A log filter that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "log filter {filter:?}: {reason}; write a level (error, warn, info, debug, trace) or target=level, separated by commas"
+    "log filter {filter:?}: {reason}; write a level (error, warn, info, debug, trace) or target=level, separated by \
+     commas"
 )]
 pub struct BadFilter {
     filter: String,
     reason: String,
 }
 
-/// Where the lines of this process go; set once.
+/// The log and stderr outputs of this process, set once.
 static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 
-/// Starts logging to stderr for the whole process, by `filter`, else by the environment's RUST_LOG, else at level info, or warn on a terminal.
+/// Starts logging to stderr for the whole process. Uses `filter`, otherwise `env_filter` (`RUST_LOG`), otherwise the
+/// level info, or warn on a terminal.
 ///
 /// # Errors
-/// The filter cannot be read, or there is no thread.
+/// Returns an error if the filter is invalid or the writer thread cannot be started.
 pub fn start(filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
     start_with_file(None, filter, env_filter)
 }
 
-/// Like [`start`], to a file if there is one.
+/// Starts logging like [`start`], but to `file` if one is given.
 ///
 /// # Errors
-/// As [`start`]; a file that cannot be written is no error: stderr says so, and it is tried again with each line.
+/// The same as for [`start`]. An unwritable file is not an error: a warning goes to stderr, and each line retries the
+/// file.
 pub fn start_with_file(file: Option<&LogFile>, filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
     let on_terminal = file.is_none() && io::stderr().is_terminal();
     let default = if on_terminal { TERMINAL_FILTER } else { DEFAULT_FILTER };
@@ -84,17 +87,17 @@ pub fn start_with_file(file: Option<&LogFile>, filter: Option<&str>, env_filter:
     let events = tracing_subscriber::fmt::layer()
         .with_writer(|| EventWriter(&lines.log))
         .with_ansi(on_terminal)
-        // They would go to stderr directly, which ends whoever logs when nobody reads it.
+        // Internal errors would be written directly to stderr, which panics the logging thread if stderr is closed.
         .log_internal_errors(false);
     let started = tracing_subscriber::registry().with(parsed).with(events).try_init();
-    // A second call keeps the first one's filter; only tests make one.
+    // Only tests call this twice. The second call keeps the first filter.
     if started.is_ok() {
         std::panic::set_hook(Box::new(log_panic));
     }
     Ok(())
 }
 
-/// Spaces and empty parts are nobody's mistake.
+/// Parses a log filter, ignoring whitespace and empty parts.
 fn parse_filter(filter: &str) -> Result<Targets, BadFilter> {
     let parts: Vec<&str> = filter.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
     parts
@@ -103,17 +106,17 @@ fn parse_filter(filter: &str) -> Result<Targets, BadFilter> {
         .map_err(|error: ParseError| BadFilter { filter: filter.to_owned(), reason: error.to_string() })
 }
 
-/// Writes a line that is to be seen whatever is logged, on stderr.
+/// Writes a line to stderr regardless of the log filter.
 pub fn print_stderr(line: &str) {
     let line = format!("{line}\n");
     match OUTPUTS.get() {
         Some(lines) => lines.stderr.write(line.as_bytes()),
-        // Nobody else needs this process yet.
+        // Logging has not started, so nothing is being served yet and a blocking write is harmless.
         None => drop(io::stderr().write_all(line.as_bytes())),
     }
 }
 
-/// Waits until all lines are written, as long as somebody takes them: the process is about to end.
+/// Waits before exit until all queued lines are written, or until the reader stalls.
 pub fn flush() {
     if let Some(Outputs { log, stderr }) = OUTPUTS.get() {
         log.flush(EXIT_FLUSH_TIMEOUT);
@@ -126,7 +129,7 @@ struct Outputs {
     stderr: Output,
 }
 
-/// Takes one event, which comes in one piece.
+/// Writer for one log event, which arrives in a single `write` call.
 struct EventWriter(&'static Output);
 
 impl Write for EventWriter {
@@ -140,17 +143,18 @@ impl Write for EventWriter {
     }
 }
 
-/// As an event would look.
+/// Formats the notice about dropped lines like a normal log event.
 fn dropped_lines_notice(lines: u64) -> String {
     let mut line = String::new();
-    // Without a time it says enough.
+    // The notice is still useful if the timestamp cannot be formatted.
     let _untimed = SystemTime.format_time(&mut Writer::new(&mut line));
     let target = module_path!();
-    let _whole = writeln!(line, "  WARN {target}: lines are missing here, nobody took them lines={lines}");
+    let _whole =
+        writeln!(line, "  WARN {target}: lines are missing here because the log's reader was too slow lines={lines}");
     line
 }
 
-/// Instead of the library's, which writes to stderr itself and waits for its reader.
+/// Logs a panic. It replaces the default hook, which writes directly to stderr and can block.
 fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let backtrace = std::backtrace::Backtrace::capture();

@@ -1,19 +1,18 @@
-//! What an operator sees: metrics, the HTTP endpoint, logs.
+//! Observability: metrics, the HTTP endpoint and logging.
 //!
 //! ```text
 //! catalogue (every series) --> recorder (long-lived: series of the process) ---.
 //!           '----------------> exposition (short-lived recorders: brokers) ----+--> http <-- Prometheus, curl
-//!                                              the container's other pages ----'
+//!                                             the container's other routes ----'
 //! logs: events on stderr
 //! ```
 //!
 //! Series are recorded through the `metrics` crate and rendered by `metrics-exporter-prometheus`. Brokers keep plain
-//! counters, which each scrape copies into new recorders. So the series of a removed broker or topic are gone from the next
-//! response, and the counters of a restarted broker begin at zero, as Prometheus expects.
+//! counters, which each scrape copies into new recorders. So the series of a removed broker or topic are gone from the
+//! next response, and the counters of a restarted broker begin at zero, as Prometheus expects.
 //!
-//! Invariants: a series that is not in the catalogue cannot be written; docs/reference/metrics.md is the catalogue; a page is bounded;
-//! no recorder is global.
-//! Must not know: who keeps the numbers.
+//! Invariants: only series in the catalogue can be written, docs/reference/metrics.md matches the catalogue, a response
+//! is bounded, and no recorder is global. This module must not depend on the components that it measures.
 
 pub mod catalogue;
 pub mod exposition;

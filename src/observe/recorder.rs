@@ -20,7 +20,7 @@ pub(super) static METADATA: Metadata<'static> = Metadata::new(module_path!(), Le
 
 /// A label whose value the exporter renders exactly.
 pub(super) fn label(name: &'static str, value: SharedString) -> Label {
-    // The exporter takes two backslashes for one that is already escaped.
+    // The exporter treats two backslashes as one that is already escaped, so double each of them.
     if value.contains('\\') { Label::new(name, value.replace('\\', "\\\\")) } else { Label::new(name, value) }
 }
 
@@ -42,7 +42,8 @@ pub(super) fn describe(recorder: &PrometheusRecorder, family: &Family) {
     }
 }
 
-/// Built on first use: the first recorder of a process calibrates a clock for up to 200 ms, which must not delay a start.
+/// Built on first use: the first recorder of a process calibrates a clock for up to 200 ms, which must not delay a
+/// start.
 type LazyRecorder = LazyLock<PrometheusRecorder, Box<dyn FnOnce() -> PrometheusRecorder + Send>>;
 
 /// The series that live as long as the container. A series cannot be removed from a recorder, so label values must come
@@ -69,13 +70,14 @@ impl ProcessMetrics {
         ProcessMetrics(Some(Arc::new(LazyLock::new(Box::new(build)))))
     }
 
-    /// Starts the task that moves raw samples into their buckets, so that they do not pile up when nobody scrapes.
+    /// Starts the task that moves raw samples into their buckets, so that they do not accumulate between scrapes.
     pub fn start_upkeep(&self, env: &Env) {
         let Some(recorder) = self.0.clone() else { return };
         let (tasks, pool) = (env.tasks.clone(), env.pool.clone());
         let upkeep = async move {
             tokio::time::sleep(UPKEEP_INTERVAL).await;
-            // The calibration spins, so it runs on the pool. If the pool is full, the next line does it.
+            // The clock calibration busy-waits, so it runs on the I/O pool. If the pool is full, `recorder.handle()`
+            // below runs it instead.
             let first_use = Arc::clone(&recorder);
             let _full = pool.share(1, 1).run(move || drop(first_use.handle())).await;
             let handle = recorder.handle();

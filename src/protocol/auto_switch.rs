@@ -1,13 +1,15 @@
-//! Frames of Java's AutoSwitchHA: what a Java broker under a Controller speaks on the HA port. Big-endian; the first number is the sender's state.
+//! Frames of Java's AutoSwitchHA, the replication protocol that a Java broker in Controller mode uses on the HA port.
+//! Numbers are big-endian; the first one is the sender's state (1 handshake, 2 transfer).
 //!
 //! ```text
 //! slave  -> master   1 i32 | from last file i16 | learner i16 | broker id i64
-//! master -> slave    1 i32 | 12 x count i32 | end i64 | newest epoch i32 | count x (epoch i32 | start i64)
-//! slave  -> master   2 i32 | offset i64                     first: where to begin; later ones acknowledge
-//! master -> slave    2 i32 | length i32 | offset i64 | epoch i32 | its start i64 | confirmed i64 | bytes
+//! master -> slave    1 i32 | 12 x count i32 | max offset i64 | newest epoch i32 | count x (epoch i32 | start i64)
+//! slave  -> master   2 i32 | offset i64       the first requests a start offset; later ones acknowledge
+//! master -> slave    2 i32 | length i32 | offset i64 | epoch i32 | epoch start i64 | confirm offset i64 | bytes
 //! ```
 //!
-//! Source: `AutoSwitchHAClient`, `AutoSwitchHAConnection`. Every `decode` takes a whole frame from the front of its buffer, or nothing.
+//! Java: `AutoSwitchHAClient`, `AutoSwitchHAConnection`. Every `decode` consumes either a whole frame from the front of
+//! its buffer or nothing.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -22,49 +24,49 @@ const REPORT_BYTES: usize = 12;
 const WELCOME_BYTES: usize = 20;
 const TRANSFER_HEADER_BYTES: usize = 36;
 
-/// What a slave says.
+/// A frame that a slave sends to its master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SlaveFrame {
-    /// Its greeting, which Java repeats when the answer is late.
+    /// The slave's handshake. A Java slave repeats it when the response is late.
     Hello {
-        /// The id that the Controller gave it.
+        /// The broker id that the Controller assigned to the slave.
         broker: BrokerId,
-        /// `syncFromLastFile`: if its log is empty, it wants the newest file only.
+        /// `syncFromLastFile`: a slave with an empty commit log replicates only the newest file.
         from_last_file: bool,
         /// `asyncLearner`.
         is_learner: bool,
     },
-    /// The end of its log.
+    /// The max offset of the slave's commit log.
     Report(PhysicalOffset),
 }
 
-/// What a master says.
+/// A frame that a master sends to a slave.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MasterFrame {
-    /// The answer to a greeting.
+    /// The response to the slave's handshake.
     Welcome {
-        /// The end of its log.
+        /// The max offset of the master's commit log.
         end: PhysicalOffset,
-        /// Oldest first; the newest [`EPOCHS_MAX`] are sent.
+        /// The master's epochs, oldest first. Only the newest [`EPOCHS_MAX`] are sent.
         epochs: Vec<Epoch>,
     },
-    /// A part of its log.
+    /// A chunk of the master's commit log.
     Transfer {
-        /// Where it begins; -1 while the master has no file.
+        /// The commit log offset of the chunk; -1 while the master has no commit log file.
         at: PhysicalOffset,
-        /// The one epoch that it belongs to.
+        /// The epoch of the chunk. A chunk never spans two epochs.
         epoch: Epoch,
-        /// Up to where consumers may see the log.
+        /// The confirm offset, up to which consumers may read the commit log.
         confirmed: PhysicalOffset,
-        /// None in a heartbeat.
+        /// The commit log bytes; empty in a heartbeat.
         bytes: Bytes,
     },
 }
 
 impl SlaveFrame {
-    /// Appends it to `out`.
+    /// Appends the encoded frame to `out`.
     pub fn encode(self, out: &mut Vec<u8>) {
         match self {
             SlaveFrame::Hello { broker, from_last_file, is_learner } => {
@@ -80,10 +82,10 @@ impl SlaveFrame {
         }
     }
 
-    /// The next frame, if it is whole.
+    /// Takes the next frame from `buffer`, or returns `None` if it is incomplete.
     ///
     /// # Errors
-    /// [`FrameError::Greeting`]: the other side speaks something else.
+    /// [`FrameError::Greeting`] if the peer uses another protocol.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<SlaveFrame>, FrameError> {
         match (&buffer[..]).try_get_i32() {
             Ok(HANDSHAKE) if buffer.len() >= HELLO_BYTES => {
@@ -102,9 +104,9 @@ impl SlaveFrame {
 }
 
 impl MasterFrame {
-    /// Appends all of it to `out` but the bytes of the log, which follow and are returned.
+    /// Appends the frame to `out`, except for its commit log bytes. Those are returned, and the caller sends them next.
     pub fn encode(self, out: &mut Vec<u8>) -> Bytes {
-        // Both lengths are far below 2 GiB.
+        // Both lengths are far below 2 GiB, so the conversion cannot fail.
         let length = |bytes: usize| i32::try_from(bytes).unwrap_or(0);
         match self {
             MasterFrame::Welcome { end, epochs } => {
@@ -127,10 +129,10 @@ impl MasterFrame {
         }
     }
 
-    /// The next frame, if it is whole.
+    /// Takes the next frame from `buffer`, or returns `None` if it is incomplete.
     ///
     /// # Errors
-    /// [`FrameError`]: the other side speaks something else.
+    /// [`FrameError`] if the peer uses another protocol.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<MasterFrame>, FrameError> {
         let Some(mut start) = buffer.get(..8) else { return Ok(None) };
         let (state, declared_length) = (start.get_i32(), start.get_i32());

@@ -22,7 +22,7 @@ pub struct BatchMessage<'b> {
     pub properties: &'b [u8],
 }
 
-/// Why a body is not a batch.
+/// An error in decoding a batch body.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// A message does not end within the body, or its lengths are negative.
@@ -39,7 +39,7 @@ pub enum BatchError {
     },
 }
 
-/// The messages of a batch body, in order; nothing follows an error.
+/// Iterates over the messages of a batch body in order. Iteration ends after an error.
 #[must_use]
 pub fn messages(body: &[u8]) -> Messages<'_> {
     Messages { rest: body, index: 0 }

@@ -1,9 +1,11 @@
 //! Request codes, response codes, version and language numbers, named as in Java 5.5.0.
 //!
-//! Sources: `RequestCode`, `ResponseCode`, `RemotingSysResponseCode`, `MQVersion`, `LanguageCode`. Codes are plain `i32`: they come
-//! from the network, so every number is a value and an unknown one is answered with [`response::REQUEST_CODE_NOT_SUPPORTED`].
+//! Sources: `RequestCode`, `ResponseCode`, `RemotingSysResponseCode`, `MQVersion`, `LanguageCode`. Codes are plain
+//! `i32` because any number can arrive from the network. An unknown request code gets
+//! [`response::REQUEST_CODE_NOT_SUPPORTED`].
 
-/// One module of constants plus the function that names them again; a code listed twice would not compile (unreachable pattern).
+/// Defines a module of constants and a function that maps each code to its name. A code listed twice does not compile
+/// (unreachable pattern).
 macro_rules! codes {
     ($(#[$module_doc:meta])* $module:ident, $(#[$function_doc:meta])* $function:ident { $($name:ident = $value:literal,)* }) => {
         $(#[$module_doc])*
@@ -26,21 +28,24 @@ macro_rules! codes {
     };
 }
 
-/// Requests between brokers of this program. Java has no code near these, and answers them with
+/// Request codes that only mqcontainer uses. Java has no code near these, and responds to them with
 /// [`response::REQUEST_CODE_NOT_SUPPORTED`].
 pub mod own {
-    /// A slave says which tables it has and is answered when its master has others (headers/slave.rs).
+    /// Long poll in which a slave reports its metadata table versions. The master responds when its own differ
+    /// (headers/slave.rs).
     pub const WATCH_TABLES: i32 = 990_101;
-    /// A copy whose log is about to begin late asks where the queues end (body/queue_ends.rs).
+    /// A replica whose commit log will not start at the beginning requests the max offsets of the queues
+    /// (body/queue_ends.rs).
     pub const QUEUE_ENDS: i32 = 990_102;
-    /// A master that is back tells a slave to stop acting for it, and gets the messages that are in flight there (broker/ha/acting_master/handler/step_down.rs).
+    /// A returning master asks a slave to stop being acting master, and receives the slave's in-flight messages
+    /// (broker/ha/acting_master/handler/step_down.rs).
     pub const STEP_DOWN: i32 = 990_103;
-    /// One Controller speaks to another (controller/peer.rs).
+    /// A message from one Controller to another (controller/peer.rs).
     pub const CONTROLLER_PEER: i32 = 990_201;
 }
 
 codes! {
-    /// What a peer asks for (`RequestCode`).
+    /// Request codes (Java: `RequestCode`).
     request,
     /// The Java name of a request code; `None` for a number Java does not know, so that metric labels stay bounded.
     request_name {
@@ -217,7 +222,7 @@ codes! {
 }
 
 codes! {
-    /// How a request ended (`ResponseCode`, `RemotingSysResponseCode`).
+    /// Response codes (Java: `ResponseCode`, `RemotingSysResponseCode`).
     response,
     /// The Java name of a response code; `None` for a number Java does not know.
     response_name {
@@ -292,15 +297,15 @@ codes! {
     }
 }
 
-/// Ordinals of `MQVersion` that decide something.
+/// The ordinals of `MQVersion` on which behaviour depends.
 pub mod version {
-    /// What this container announces: 5.5.0.
+    /// The version that mqcontainer announces: 5.5.0.
     pub const CURRENT: i32 = V5_5_0;
-    /// First version whose consumers answer 221.
+    /// First version whose consumers respond to request 221.
     pub const V3_0_7_SNAPSHOT: i32 = 28;
     /// First version whose consumers send `maxReconsumeTimes` with a message they give back.
     pub const V3_4_9: i32 = 121;
-    /// What every Go client sends.
+    /// The version that every Go client sends.
     pub const V4_5_2: i32 = 317;
     /// Newest version that leaves `_UNIQUE_KEY_QUERY` out of the signed content.
     pub const V4_9_3: i32 = 399;
@@ -316,8 +321,8 @@ pub mod version {
     const V4_0_0_SNAPSHOT: i32 = 212;
     const HIGHER_VERSION: i32 = 612;
 
-    /// The enum name for labels. From 4.0.0 on every version has a snapshot and a release, one after the other, so names are
-    /// computed; what is older counts as one.
+    /// Returns the Java enum name of a version, for metric labels. From 4.0.0 on, snapshots and releases alternate, so
+    /// the name is computed. All older versions are named `V3`.
     #[must_use]
     pub fn name(ordinal: i32) -> String {
         if ordinal < V4_0_0_SNAPSHOT {
@@ -334,14 +339,15 @@ pub mod version {
 
 /// Numbers of `LanguageCode`.
 ///
-/// Requests and answers of this container carry [`RUST`](language::RUST). No Java or Go client reads the language of an answer; a Java broker reads
-/// that of a request only to tell C++ clients apart (request 222), and prints it in connection lists.
+/// mqcontainer's requests and responses carry [`RUST`](language::RUST). No Java or Go client reads the language of a
+/// response. A Java broker reads that of a request only to recognize C++ clients (request 222) and to print it in
+/// connection lists.
 pub mod language {
     /// Java, and what an absent language means.
     pub const JAVA: u8 = 0;
     /// C++: its clients get reset offsets as a list.
     pub const CPP: u8 = 1;
-    /// Whatever has no number of its own.
+    /// Any language that has no number of its own.
     pub const OTHER: u8 = 7;
     /// Go.
     pub const GO: u8 = 9;
@@ -366,10 +372,10 @@ pub mod language {
     }
 }
 
-/// Undoes the binary header's cut of a request code to 16 bits: 3442 is POP_MESSAGE (200050) and so on.
+/// Restores a request code that the binary header truncated to 16 bits. For example, 3442 becomes POP_MESSAGE (200050).
 ///
-/// Java servers look the cut number up and answer "not supported"; here the known codes from 200050 on, whose upper half is
-/// 3, are put back. No request has a number of its own in the range they fall into.
+/// Java servers look up the truncated number and respond "not supported". This function restores the known codes from
+/// 200050 on, whose upper 16 bits are 3. Their truncated values collide with no other request code.
 #[must_use]
 pub fn restore_truncated_request(code: i32) -> i32 {
     let untruncated = code.saturating_add(3 << 16);

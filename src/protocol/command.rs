@@ -17,7 +17,7 @@ pub enum Serialization {
 
 /// Bit 0 of `flag`: the frame is a response.
 pub const FLAG_RESPONSE: i32 = 1;
-/// Bit 1 of `flag`: nobody waits for a response and none may be written.
+/// Bit 1 of `flag`: the request is one-way, so no response may be sent.
 pub const FLAG_ONEWAY: i32 = 2;
 
 /// A decoded request or response.
@@ -33,7 +33,7 @@ pub struct Command {
     pub opaque: i32,
     /// [`FLAG_RESPONSE`] and [`FLAG_ONEWAY`].
     pub flag: i32,
-    /// Text for people; absent when `None`.
+    /// An optional human-readable remark.
     pub remark: Option<String>,
     /// The header fields by Java field name.
     pub ext: ExtFields,
@@ -44,20 +44,20 @@ pub struct Command {
 }
 
 impl Command {
-    /// Whether this is an answer.
+    /// Returns whether this is a response.
     #[must_use]
     pub fn is_response(&self) -> bool {
         self.flag & FLAG_RESPONSE != 0
     }
 
-    /// Whether the sender waits for no answer.
+    /// Returns whether this is a one-way request, which gets no response.
     #[must_use]
     pub fn is_oneway(&self) -> bool {
         self.flag & FLAG_ONEWAY != 0
     }
 }
 
-/// A body in one or more pieces that are written one after the other; pulls answer with slices of the log.
+/// A body made of pieces that are written consecutively. A pull response consists of slices of the commit log.
 #[derive(Clone, Debug, Default)]
 pub enum Body {
     /// No body.
@@ -127,26 +127,27 @@ impl From<Bytes> for Body {
     }
 }
 
-/// Header fields: names and values in one text with spans, so that a request costs two allocations, not two per field.
+/// Header fields, stored as spans into one string, so that a request costs two allocations instead of two per field.
 ///
 /// Names are unique: a later value of the same name replaces the earlier one.
 #[derive(Clone, Default)]
 pub struct ExtFields {
-    /// Names and values, and between them whatever else the header holds that they were found in.
+    /// The names and values. After decoding, it also holds the rest of the header text around them.
     text: String,
     spans: Vec<Span>,
-    /// One bit per name, see [`name_bit`]: a name whose bit is new has no double to look for.
+    /// A one-word Bloom filter of the names, see [`name_bit`]. If a name's bit is not set, there is no duplicate to
+    /// search for.
     name_bits: u64,
 }
 
-/// Where a field stands in the text.
+/// The byte ranges of a field's name and value in the text.
 #[derive(Clone, Copy)]
 struct Span {
     name: (u32, u32),
     value: (u32, u32),
 }
 
-/// The bit of a name. The one-letter names of sends all have bits of their own.
+/// Hashes a name to one bit. The one-letter field names of send requests all get different bits.
 const fn name_bit(name: &[u8]) -> u64 {
     let (first, last) = match name {
         [] => (0, 0),
@@ -157,21 +158,23 @@ const fn name_bit(name: &[u8]) -> u64 {
 }
 
 impl ExtFields {
-    /// No fields, with room for `fields` of them and `bytes` of text.
+    /// Creates an empty set with capacity for `fields` fields and `bytes` bytes of text.
     #[must_use]
     pub fn with_capacity(fields: usize, bytes: usize) -> Self {
         ExtFields { text: String::with_capacity(bytes), spans: Vec::with_capacity(fields), name_bits: 0 }
     }
 
-    /// No fields yet, but the text of the header that they will be [found](ExtFields::found) in: one copy instead of one for each
-    /// name and value. There is room for `fields` of them, and for as many bytes again of values that do not stand there as they are.
+    /// Creates an empty set that holds a copy of the whole header, so that `set_span` can refer to names and values
+    /// without copying each. It reserves capacity for `fields` fields, and the header's length again for unescaped
+    /// values.
     pub(super) fn with_header_text(header: &str, fields: usize) -> Self {
         let mut ext = ExtFields::with_capacity(fields, 2 * header.len());
         ext.text.push_str(header);
         ext
     }
 
-    /// Sets the field whose name and value stand at these places of the [text](ExtFields::text); an earlier one of the same name goes.
+    /// Sets the field whose name and value are at these ranges of the [text](ExtFields::text), replacing any field of
+    /// the same name.
     #[inline]
     pub(super) fn set_span(&mut self, name: Range<usize>, value: Range<usize>) {
         let name_bit = name_bit(&self.text.as_bytes()[name.clone()]);
@@ -191,17 +194,17 @@ impl ExtFields {
         }
     }
 
-    /// All that names and values are cut from.
+    /// Returns the buffer that holds all names and values.
     pub(super) fn text(&self) -> &str {
         &self.text
     }
 
-    /// For values that do not stand in the header as they are: they are to be added behind it.
+    /// Returns the buffer, so that the parser can append unescaped values after the header.
     pub(super) fn text_mut(&mut self) -> &mut String {
         &mut self.text
     }
 
-    /// Takes all fields away and keeps the memory: an answer goes into that of its request.
+    /// Removes all fields and keeps the memory, so that a response can reuse its request's buffers.
     pub fn clear(&mut self) {
         self.text.clear();
         self.spans.clear();
@@ -227,16 +230,17 @@ impl ExtFields {
         self.set_text(name, itoa::Buffer::new().format(value));
     }
 
-    /// Opens a field: its name is there, its value comes with [`ExtFields::finish_field`].
+    /// Starts a field with its name; [`ExtFields::finish_field`] supplies the value.
     ///
-    /// Names and values come one after the other out of a parser, which cannot hold both.
+    /// The two steps are needed because the parser yields the name and the value one after the other and cannot hold
+    /// both.
     pub(super) fn begin_field(&mut self, name: &str) {
         let start = self.text.len();
         self.text.push_str(name);
         self.spans.push(Span { name: narrow_range(start..self.text.len()), value: (0, 0) });
     }
 
-    /// Closes the field opened last with this value.
+    /// Completes the most recently started field with this value.
     pub(super) fn finish_field(&mut self, value: impl std::fmt::Display) {
         let start = self.text.len();
         let result = write!(self.text, "{value}");
@@ -276,7 +280,7 @@ impl ExtFields {
         self.spans.iter().map(|span| (self.slice(span.name), self.slice(span.value)))
     }
 
-    /// All fields, for comparison with many names.
+    /// Iterates over the fields in a form that is fast to compare with many names.
     pub(super) fn fields(&self) -> impl Iterator<Item = Field<'_>> {
         self.iter().map(|(name, value)| Field { name, value, name_bit: name_bit(name.as_bytes()) })
     }
@@ -287,7 +291,7 @@ impl ExtFields {
         self.spans.len()
     }
 
-    /// Bytes of memory that the fields hold: those of a send's answer lie in what the request had.
+    /// Returns the allocated memory in bytes. For a send response, this includes the buffers reused from the request.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.text.capacity() + self.spans.capacity() * size_of::<Span>()
@@ -308,7 +312,7 @@ impl ExtFields {
     }
 }
 
-/// A field whose name is compared with many: only with one of the same mark letter by letter.
+/// A field with the hash bit of its name. Names are compared byte by byte only if their bits match.
 pub(super) struct Field<'e> {
     name: &'e str,
     pub(super) value: &'e str,
@@ -316,7 +320,7 @@ pub(super) struct Field<'e> {
 }
 
 impl Field<'_> {
-    /// Whether this is its name. Inline, so that the mark of a literal is a constant.
+    /// Returns whether the field has this name. It is inlined so that the hash bit of a literal is a constant.
     #[inline(always)]
     pub(super) fn is(&self, name: &str) -> bool {
         self.name_bit == name_bit(name.as_bytes()) && self.name == name

@@ -5,13 +5,13 @@ use super::java_hash;
 /// The expression type of tags; every other type needs the message itself.
 const TAG: &str = "TAG";
 
-/// Tags one expression may name.
+/// Maximum number of tags in one expression.
 pub const TAGS_MAX: usize = 4_096;
 
 /// A tag expression that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
-    /// Only separators.
+    /// The expression contains only separators.
     #[error("the expression {0:?} names no tag")]
     Empty(String),
     /// More than [`TAGS_MAX`].
@@ -19,7 +19,7 @@ pub enum FilterError {
     TooMany(usize),
 }
 
-/// Which tags codes a reader wants.
+/// A filter on the tag hash codes of messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TagFilter {
     /// Every message.
@@ -29,7 +29,7 @@ pub enum TagFilter {
 }
 
 impl TagFilter {
-    /// Messages with one of these codes; without any code, every message (as Java: an empty code set wants all).
+    /// Creates a filter that matches these codes. As in Java, an empty set matches every message.
     #[must_use]
     pub fn codes(codes: impl IntoIterator<Item = i64>) -> TagFilter {
         let mut codes: Vec<i64> = codes.into_iter().collect();
@@ -38,7 +38,7 @@ impl TagFilter {
         if codes.is_empty() { TagFilter::All } else { TagFilter::Codes(codes) }
     }
 
-    /// Whether a message with this code is wanted.
+    /// Returns whether a message with this tag hash code matches.
     #[must_use]
     pub fn matches(&self, code: i64) -> bool {
         match self {
@@ -54,16 +54,16 @@ pub fn is_tag_type(kind: Option<&str>) -> bool {
     matches!(kind, None | Some("" | TAG))
 }
 
-/// Whether an expression wants every message.
+/// Returns whether an expression matches every message.
 #[must_use]
 pub fn is_all(expression: &str) -> bool {
     expression.is_empty() || expression == "*"
 }
 
-/// The codes of the tags an expression wants; `None` for all messages.
+/// Returns the hash codes of the tags in an expression, or `None` if it matches all messages.
 ///
 /// # Errors
-/// [`FilterError`] when it is not `*` and names no tag, or too many.
+/// [`FilterError`] if the expression is not `*` and names no tag, or too many.
 pub fn tag_codes(expression: &str) -> Result<Option<Vec<i64>>, FilterError> {
     if is_all(expression) {
         return Ok(None);

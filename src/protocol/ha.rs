@@ -1,77 +1,79 @@
-//! Frames on a broker's HA port, big-endian, without magic or version.
+//! Replication frames on a broker's HA port. Numbers are big-endian, and only the handshakes carry a magic number and a
+//! version.
 //!
 //! ```text
-//! DefaultHAService (Java, static master and slave):
-//!   slave  -> master   offset i64                                  first: where to begin; later ones acknowledge
-//!   master -> slave    offset i64 | length i32 | bytes             length 0: a heartbeat
-//! Between brokers of ours, after a greeting that no Java slave can send (its first number is never negative):
-//!   slave  -> master   GREETING i32 | version u16 | port u16 | broker id i64 | end i64    port: where it takes requests, or 0
-//!   master -> slave    GREETING i32 | version u16 | count u16 | end i64 | count x (epoch i32 | start i64)
+//! Java's DefaultHAService (static master and slave):
+//!   slave  -> master   offset i64                        the first requests a start offset; later ones acknowledge
+//!   master -> slave    offset i64 | length i32 | bytes   length 0 is a heartbeat
+//! Between mqcontainer brokers, after a handshake that no Java slave can send (its first number is never negative):
+//!   slave  -> master   GREETING i32 | version u16 | remoting port u16 (or 0) | broker id i64 | max offset i64
+//!   master -> slave    GREETING i32 | version u16 | count u16 | max offset i64 | count x (epoch i32 | start i64)
 //!   afterwards as above, with an epoch before each offset:
 //!   slave  -> master   epoch i32 | offset i64
 //!   master -> slave    epoch i32 | offset i64 | length i32 | bytes
-//! Between members of a DLedger group the greetings have version 2 and go on, the leader's before its epochs:
+//! In a DLedger group the handshakes have version 2 and more fields (the leader's come before its epochs):
 //!   member -> leader   .. | term i32
-//!   leader -> member   .. | term i32 | port u16 | address 16 bytes (IPv6, or IPv4 mapped to it): where it takes requests
-//! Under a Controller the term is the master epoch, a learner sets the highest bit of its version, and there is one more frame:
-//!   master -> slave    -1 i32 | offset i64 | 0 i32                 consumers may see the log up to there
+//!   leader -> member   .. | term i32 | remoting port u16 | address 16 bytes (IPv6, or IPv4-mapped)
+//! In Controller mode the term is the master epoch, a learner sets the top bit of its version, and a frame is added:
+//!   master -> slave    -1 i32 | confirm offset i64 | 0 i32      consumers may read up to this offset
 //! ```
 //!
-//! Source: `DefaultHAClient`, `DefaultHAConnection`. A Java master takes the greeting for an offset
-//! and never answers it, so a slave of ours notices soon that it has to speak Java's dialect.
+//! Java: `DefaultHAClient`, `DefaultHAConnection`. A Java master mistakes the handshake for an offset and never
+//! responds to it, so an mqcontainer slave soon detects that it must use Java's protocol.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use super::ids::{BrokerId, PhysicalOffset};
 use super::raft::Term;
 
-/// The first four bytes of both greetings; as the beginning of an offset it would be negative.
+/// The magic number that starts both handshakes. Read as the start of an offset, it would be negative.
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'H', b'A']);
 
-/// Version of the dialect between brokers of ours.
+/// Version of the replication protocol between mqcontainer brokers.
 pub const VERSION: u16 = 1;
 
-/// Version of the greetings between members of a DLedger group.
+/// Version of the handshakes that carry a term, as between members of a DLedger group.
 pub const VERSION_WITH_TERM: u16 = 2;
 
-/// Version of the greeting of a learner under a Controller; it has a term, too.
+/// Version of a learner's handshake in Controller mode. This handshake also carries a term.
 pub const VERSION_OF_LEARNER: u16 = VERSION_WITH_TERM | 0x8000;
 
-/// In the place of an epoch: the frame says up to where the log is confirmed.
+/// Value of the epoch field that marks a frame as carrying the confirm offset.
 const CONFIRM_OFFSET_MARKER: i32 = -1;
 
-/// Bytes of a slave's greeting.
+/// Size of a slave's handshake in bytes, without the term.
 pub const HELLO_BYTES: usize = 24;
 
-/// Bytes that follow in the greeting of a member.
+/// Size of the term that follows a slave's handshake of version 2.
 pub const HELLO_TERM_BYTES: usize = 4;
 
-/// Bytes of a master's greeting before its epochs.
+/// Size of the fixed first part of a master's handshake.
 pub const WELCOME_BYTES: usize = 16;
 
-/// Bytes that follow in the greeting of a DLedger group's leader.
+/// Size of the leader information in a master's handshake of version 2.
 pub const WELCOME_TERM_BYTES: usize = 22;
 
-/// Bytes of one epoch in a greeting.
+/// Size of one epoch in a handshake.
 pub const EPOCH_BYTES: usize = 12;
 
-/// Epochs one greeting may carry; the newest are sent.
+/// Maximum number of epochs in a handshake. The newest ones are sent.
 pub const EPOCHS_MAX: usize = 1_000;
 
-/// The longest body a follower accepts: Java's `haTransferBatchSize` is 32 KiB and ours less than this.
+/// The largest frame body that a slave accepts. Java's `haTransferBatchSize` is 32 KiB, and mqcontainer's batches also
+/// stay below this limit.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// Which dialect a link speaks.
+/// The variant of the replication protocol that a connection uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     /// Java's DefaultHA.
     Java,
-    /// Ours: replicas have names and epochs.
+    /// mqcontainer's native protocol, in which replicas identify themselves and frames carry epochs.
     Ours,
 }
 
 impl Dialect {
-    /// Bytes of a slave's report.
+    /// Returns the size of a slave's offset report in bytes.
     #[must_use]
     pub fn report_bytes(self) -> usize {
         match self {
@@ -80,7 +82,7 @@ impl Dialect {
         }
     }
 
-    /// Bytes before the body of a master's frame.
+    /// Returns the size of the header of a master's frame in bytes.
     #[must_use]
     pub fn header_bytes(self) -> usize {
         match self {
@@ -90,86 +92,88 @@ impl Dialect {
     }
 }
 
-/// One epoch of a log: everything from `start` to the next epoch's start was written by one leader in one life.
+/// One epoch of a commit log. Everything from `start` to the next epoch's start was written by one incarnation of one
+/// master or leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Epoch {
-    /// Its number; grows.
+    /// The epoch number, which increases from epoch to epoch.
     pub number: i32,
-    /// Its first byte.
+    /// The commit log offset at which the epoch starts.
     pub start: PhysicalOffset,
 }
 
-/// A slave's greeting.
+/// The handshake that a slave sends to its master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Who it is within its group.
+    /// The slave's broker id.
     pub broker: BrokerId,
-    /// The end of its log.
+    /// The max offset of the slave's commit log.
     pub end: PhysicalOffset,
-    /// The port on which it takes requests; 0 when it does not say.
+    /// The slave's remoting port; 0 if the slave does not report it.
     pub port: u16,
-    /// The term in which a member of a DLedger group follows.
+    /// The DLedger term (in Controller mode, the master epoch) in which the sender follows.
     pub term: Option<Term>,
 }
 
-/// A master's greeting.
+/// The master's response to a slave's handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
-    /// The end of its log.
+    /// The max offset of the master's commit log.
     pub end: PhysicalOffset,
-    /// Its epochs, oldest first.
+    /// The master's epochs, oldest first.
     pub epochs: Vec<Epoch>,
-    /// What the leader of a DLedger group says besides.
+    /// The leader's term and remoting address. Only a handshake of version 2 has them.
     pub reign: Option<LeaderInfo>,
 }
 
-/// A leader of a DLedger group in one term.
+/// The term and address of a DLedger group's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderInfo {
-    /// The term.
+    /// The term in which the sender is leader.
     pub term: Term,
-    /// Where it takes requests: its followers fetch tables there.
+    /// The leader's remoting address, from which followers fetch metadata tables.
     pub requests: SocketAddr,
 }
 
-/// What a slave has.
+/// A slave's report of how far it has replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The epoch of the frame it follows; 0 in Java's dialect.
+    /// The epoch of the frame that the slave acknowledges; 0 in Java's protocol.
     pub epoch: i32,
-    /// The end of its log.
+    /// The max offset of the slave's commit log.
     pub end: PhysicalOffset,
 }
 
-/// What stands before the bytes of a master's frame.
+/// The header that precedes the commit log bytes in a master's frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransferHeader {
-    /// The epoch the bytes belong to; 0 in Java's dialect.
+    /// The epoch that the bytes belong to; 0 in Java's protocol.
     pub epoch: i32,
-    /// Where the bytes begin.
+    /// The commit log offset of the first byte.
     pub at: PhysicalOffset,
-    /// How many follow; 0 is a heartbeat.
+    /// The number of bytes that follow; 0 in a heartbeat.
     pub length: usize,
 }
 
-/// Bytes that are none of these frames.
+/// An error in decoding a replication frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// A length below zero or above [`BODY_BYTES_MAX`].
+    /// The length is negative or above [`BODY_BYTES_MAX`].
     #[error("a frame announces {0} bytes")]
     Length(i32),
-    /// A greeting of a later version.
+    /// The handshake has an unsupported version.
     #[error(
-        "the other side speaks version {0} of the replication protocol, this program {VERSION}, and {VERSION_WITH_TERM} within DLedger groups"
+        "the peer uses version {0} of the replication protocol; this broker supports version {VERSION}, and \
+         {VERSION_WITH_TERM} within DLedger groups"
     )]
     Version(u16),
-    /// Not a greeting, or more epochs than one may carry.
-    #[error("not a greeting of a broker")]
+    /// The bytes are not a handshake, or the handshake has too many epochs.
+    #[error("invalid replication handshake")]
     Greeting,
 }
 
 impl Hello {
-    /// As bytes.
+    /// Encodes the handshake.
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HELLO_BYTES + HELLO_TERM_BYTES);
@@ -182,7 +186,7 @@ impl Hello {
         bytes
     }
 
-    /// As bytes, of a replica that is never to be elected.
+    /// Encodes the handshake of a learner, a replica that must never be elected.
     #[must_use]
     pub fn encode_as_learner(self) -> Vec<u8> {
         let mut bytes = self.encode();
@@ -190,13 +194,13 @@ impl Hello {
         bytes
     }
 
-    /// Whether the first bytes are those of a learner.
+    /// Returns whether the handshake comes from a learner.
     #[must_use]
     pub fn is_learner(bytes: &[u8; HELLO_BYTES]) -> bool {
         bytes[4..6] == VERSION_OF_LEARNER.to_be_bytes()
     }
 
-    /// Whether [`HELLO_TERM_BYTES`] follow the first bytes, which begin with [`GREETING`].
+    /// Returns whether a term of [`HELLO_TERM_BYTES`] follows `bytes`, which must start with [`GREETING`].
     ///
     /// # Errors
     /// [`FrameError::Version`] or [`FrameError::Greeting`].
@@ -204,7 +208,7 @@ impl Hello {
         check_greeting(bytes)
     }
 
-    /// From the first bytes, and those that follow in the greeting of a member.
+    /// Decodes the handshake from its fixed part and its optional term.
     #[must_use]
     pub fn decode(bytes: &[u8; HELLO_BYTES], term: Option<[u8; HELLO_TERM_BYTES]>) -> Hello {
         Hello {
@@ -217,14 +221,14 @@ impl Hello {
 }
 
 impl Welcome {
-    /// As bytes, with the newest [`EPOCHS_MAX`] epochs.
+    /// Encodes the handshake with the newest [`EPOCHS_MAX`] epochs.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let epochs = &self.epochs[self.epochs.len().saturating_sub(EPOCHS_MAX)..];
         let mut bytes = Vec::with_capacity(WELCOME_BYTES + WELCOME_TERM_BYTES + epochs.len() * EPOCH_BYTES);
         bytes.extend_from_slice(&GREETING.to_be_bytes());
         bytes.extend_from_slice(&version(self.reign.map(|leader| leader.term)).to_be_bytes());
-        // At most EPOCHS_MAX.
+        // The count is at most `EPOCHS_MAX`, so it fits.
         bytes.extend_from_slice(&u16::try_from(epochs.len()).unwrap_or(0).to_be_bytes());
         bytes.extend_from_slice(&self.end.0.to_be_bytes());
         if let Some(leader) = self.reign {
@@ -237,7 +241,8 @@ impl Welcome {
         bytes
     }
 
-    /// The number of epochs that follow the first [`WELCOME_BYTES`], and whether [`WELCOME_TERM_BYTES`] come before them.
+    /// The number of epochs that follow the first [`WELCOME_BYTES`], and whether [`WELCOME_TERM_BYTES`] come before
+    /// them.
     ///
     /// # Errors
     /// [`FrameError::Version`] or [`FrameError::Greeting`].
@@ -247,7 +252,8 @@ impl Welcome {
         if count > EPOCHS_MAX { Err(FrameError::Greeting) } else { Ok((count, has_term)) }
     }
 
-    /// From the first bytes, those of a group's leader, and those of the epochs, whose number [`Welcome::epochs_in`] gave.
+    /// Decodes the handshake from its fixed part, the optional leader information and the epochs.
+    /// [`Welcome::epochs_in`] returns the number of epochs to read.
     #[must_use]
     pub fn decode(header: &[u8; WELCOME_BYTES], leader: Option<&[u8; WELCOME_TERM_BYTES]>, epochs: &[u8]) -> Welcome {
         let epoch = |bytes: &[u8]| Epoch { number: i32_at(bytes, 0), start: PhysicalOffset(i64_at(bytes, 4)) };
@@ -282,7 +288,7 @@ impl LeaderInfo {
 }
 
 impl Report {
-    /// Appends it to `out`.
+    /// Appends the encoded report to `out`.
     pub fn encode(self, dialect: Dialect, out: &mut Vec<u8>) {
         if dialect == Dialect::Ours {
             out.extend_from_slice(&self.epoch.to_be_bytes());
@@ -290,7 +296,7 @@ impl Report {
         out.extend_from_slice(&self.end.0.to_be_bytes());
     }
 
-    /// The first report in `bytes`, if it is whole.
+    /// Decodes the first report in `bytes`, or returns `None` if it is incomplete.
     #[must_use]
     pub fn decode(dialect: Dialect, bytes: &[u8]) -> Option<Report> {
         let bytes = bytes.get(..dialect.report_bytes())?;
@@ -302,29 +308,29 @@ impl Report {
 }
 
 impl TransferHeader {
-    /// The frame that says up to where consumers may see the log.
+    /// Creates the frame that announces the confirm offset, up to which consumers may read.
     #[must_use]
     pub fn confirming(end: PhysicalOffset) -> TransferHeader {
         TransferHeader { epoch: CONFIRM_OFFSET_MARKER, at: end, length: 0 }
     }
 
-    /// What it confirms, if it is such a frame.
+    /// Returns the confirm offset if this frame announces one.
     #[must_use]
     pub fn confirms(self) -> Option<PhysicalOffset> {
         (self == TransferHeader::confirming(self.at)).then_some(self.at)
     }
 
-    /// Appends it to `out`.
+    /// Appends the encoded header to `out`.
     pub fn encode(self, dialect: Dialect, out: &mut Vec<u8>) {
         if dialect == Dialect::Ours {
             out.extend_from_slice(&self.epoch.to_be_bytes());
         }
         out.extend_from_slice(&self.at.0.to_be_bytes());
-        // At most BODY_BYTES_MAX.
+        // The length is at most `BODY_BYTES_MAX`, so it fits.
         out.extend_from_slice(&i32::try_from(self.length).unwrap_or(0).to_be_bytes());
     }
 
-    /// The head of the frame that `bytes` begin with, if it is whole.
+    /// Decodes the header at the start of `bytes`, or returns `None` if it is incomplete.
     ///
     /// # Errors
     /// [`FrameError::Length`].
@@ -348,7 +354,7 @@ fn version(term: Option<Term>) -> u16 {
     if term.is_some() { VERSION_WITH_TERM } else { VERSION }
 }
 
-/// Whether it is one with a term.
+/// Checks the magic number and version of a handshake, and returns whether it carries a term.
 fn check_greeting(bytes: &[u8]) -> Result<bool, FrameError> {
     if i32_at(bytes, 0) != GREETING {
         return Err(FrameError::Greeting);

@@ -1,15 +1,16 @@
-//! Positions and names as types, so that no two of them can be mixed up.
+//! Newtypes for times, offsets and ids, so that they cannot be mixed up.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Milliseconds of wall-clock time since the Unix epoch, as Java's `System.currentTimeMillis()`: what is stored and shown. The clock may
-/// be set, either way.
+/// Wall-clock time in milliseconds since the Unix epoch, like Java's `System.currentTimeMillis()`. It is used for times
+/// that are stored or displayed, and can jump forward or backward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Millis(pub i64);
 
-/// Milliseconds by a clock that never goes back, since some moment before the process began: what is measured and waited for.
+/// Monotonic time in milliseconds since an arbitrary point before the process started. It is used for durations and
+/// timeouts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(pub i64);
 
@@ -33,34 +34,34 @@ macro_rules! time {
 time!(Millis, Moment);
 
 impl From<Duration> for Moment {
-    /// What the monotonic clock of `env` says.
+    /// Converts a reading of the monotonic clock of `env`.
     fn from(monotonic: Duration) -> Moment {
         Moment(millis(monotonic))
     }
 }
 
-/// A length of time as both clocks count it.
+/// Converts a duration to milliseconds, saturating at `i64::MAX`.
 pub(crate) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// One time by both clocks.
+/// One instant, read from both the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// For what is stored or shown.
+    /// Wall-clock time, for timestamps that are stored or displayed.
     pub wall: Millis,
-    /// For whatever is an interval.
+    /// Monotonic time, for measuring intervals.
     pub steady: Moment,
 }
 
 impl Now {
-    /// What the two clocks of `env` say.
+    /// Creates the instant from readings of the two clocks of `env`.
     #[must_use]
     pub fn new(wall_millis: i64, monotonic: Duration) -> Now {
         Now { wall: Millis(wall_millis), steady: monotonic.into() }
     }
 
-    /// The time `millis` later, if nobody sets the wall clock.
+    /// Returns the instant `millis` later, assuming that the wall clock is not adjusted.
     #[must_use]
     pub fn plus(self, millis: i64) -> Now {
         Now { wall: self.wall.plus(millis), steady: self.steady.plus(millis) }
@@ -85,7 +86,7 @@ impl Sub for PhysicalOffset {
     }
 }
 
-/// The number of a message within its queue, gapless from the first message on (Java: `queueOffset`, cq index).
+/// The index of a message in its queue, without gaps (Java: `queueOffset`, the consume queue index).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueOffset(pub i64);
 
@@ -107,7 +108,7 @@ impl Sub for QueueOffset {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueId(pub i32);
 
-/// The id of a broker within its name: 0 is the master, others are slaves.
+/// The id of a broker among those with the same broker name: 0 is the master, others are slaves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BrokerId(pub i64);
 
@@ -116,7 +117,7 @@ impl BrokerId {
     pub const MASTER: BrokerId = BrokerId(0);
 }
 
-/// Who a broker is in its container: Java's `BrokerIdentity` (cluster, name, id).
+/// The cluster, name and id that identify a broker in its container (Java: `BrokerIdentity`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BrokerIdentity {
     /// `brokerClusterName`.

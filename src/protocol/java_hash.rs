@@ -6,11 +6,11 @@ pub fn string_hash(text: &str) -> i32 {
     extend(0, text)
 }
 
-/// The hash of a text that goes on with `text` after one that hashes to `hash`.
+/// Continues a hash: given the `hash` of a prefix, returns the hash of that prefix followed by `text`.
 fn extend(hash: i32, text: &str) -> i32 {
     let step = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
     if text.is_ascii() {
-        // Four at a time: their products need not wait for each other.
+        // Hash four bytes at a time, so that the CPU can overlap the multiplications.
         let hash_bytes = |hash, bytes: &[u8]| bytes.iter().fold(hash, |hash, byte| step(hash, u16::from(*byte)));
         let (chunks, rest) = text.as_bytes().as_chunks::<4>();
         return hash_bytes(
@@ -21,7 +21,8 @@ fn extend(hash: i32, text: &str) -> i32 {
     text.encode_utf16().fold(hash, step)
 }
 
-/// The tags code of a consume queue entry: the hash of `TAGS`, sign-extended; 0 without tags (`MessageExtBrokerInner.tagsString2tagsCode`).
+/// The tags code of a consume queue entry: the hash of `TAGS`, sign-extended; 0 without tags
+/// (`MessageExtBrokerInner.tagsString2tagsCode`).
 #[must_use]
 pub fn tags_code(tags: Option<&str>) -> i64 {
     tags.map_or(0, |tags| i64::from(string_hash(tags)))

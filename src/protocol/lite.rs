@@ -1,16 +1,17 @@
-//! Names of the queues of lite topics: `%LMQ%$parent$name` (Java: `LiteUtil`).
+//! Queue names of lite topics: `%LMQ%$parent$name` (Java: `LiteUtil`).
 
 const PREFIX: &str = "%LMQ%$";
-/// A queue's name is that of a folder.
+/// A queue name is used as a directory name, which limits its length.
 const QUEUE_NAME_BYTES_MAX: usize = 255;
 
-/// The queue of a lite topic; with an empty name, what all queues of the parent begin with.
+/// Returns the queue name of a lite topic. With an empty `name`, returns the prefix of all queues of `parent`.
 #[must_use]
 pub fn queue_name(parent: &str, name: &str) -> String {
     format!("{PREFIX}{parent}${name}")
 }
 
-/// Parent and name, if that is the queue of a lite topic. Commas part the queues of a record, and `@` a topic from its group.
+/// Splits a lite topic's queue name into parent and name, or returns `None` for any other name. Commas are forbidden
+/// because they separate a record's queues, and `@` because it separates topic and group.
 #[must_use]
 pub fn split(queue: &str) -> Option<(&str, &str)> {
     let (parent, name) = queue.strip_prefix(PREFIX)?.split_once('$')?;
@@ -19,12 +20,12 @@ pub fn split(queue: &str) -> Option<(&str, &str)> {
     (is_name(parent) && is_name(name) && queue.len() <= QUEUE_NAME_BYTES_MAX).then_some((parent, name))
 }
 
-/// The parent topic of what [`queue_name`] makes of an empty name.
+/// Returns the parent topic of a prefix, which is the result of [`queue_name`] for an empty name.
 pub(crate) fn parent_of_prefix(prefix: &str) -> Option<&str> {
     prefix.strip_prefix(PREFIX)?.strip_suffix('$')
 }
 
-/// The topic in the broker's table to which a queue belongs: the parent, or itself.
+/// Returns the configured topic that a queue belongs to: the parent for a lite topic, otherwise `queue` itself.
 #[must_use]
 pub fn topic_of(queue: &str) -> &str {
     split(queue).map_or(queue, |(parent, _)| parent)

@@ -1,11 +1,11 @@
-//! `offsetMsgId`: where a message is stored, as 32 (IPv4) or 56 (IPv6) upper-case hex digits.
+//! Encoding of `offsetMsgId`, a message's storage location as 32 (IPv4) or 56 (IPv6) upper-case hex digits.
 //!
 //! ```text
 //! store host ip 4/16 | port i32 | commit log offset i64
 //! ```
 //!
-//! Follows `MessageDecoder.createMessageId` and `decodeMessageId`. Clients send back, look up and end transactions at the
-//! address in it.
+//! Follows `MessageDecoder.createMessageId` and `decodeMessageId`. Clients use the address in the id to send messages
+//! back, look them up and end transactions.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -19,7 +19,7 @@ pub fn encode(store_host: SocketAddr, offset: PhysicalOffset) -> String {
     id
 }
 
-/// Appends the id, so that those of a batch fill one text.
+/// Appends the id to `out`, so that the ids of a batch can share one string.
 pub fn encode_into(store_host: SocketAddr, offset: PhysicalOffset, out: &mut String) {
     let port_and_offset = u128::from(store_host.port()) << 64 | u128::from(offset.0.cast_unsigned());
     match store_host.ip() {
@@ -31,7 +31,7 @@ pub fn encode_into(store_host: SocketAddr, offset: PhysicalOffset, out: &mut Str
     }
 }
 
-/// Of 16 bytes at most.
+/// Appends `bytes` (at most 16) as upper-case hex digits.
 pub(crate) fn push_hex(bytes: &[u8], out: &mut String) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let mut digits = [0; 32];
@@ -42,7 +42,8 @@ pub(crate) fn push_hex(bytes: &[u8], out: &mut String) {
     out.push_str(std::str::from_utf8(&digits[..2 * bytes.len()]).unwrap_or_default());
 }
 
-/// Reads an id; `None` when it is none (a `UNIQ_KEY` has the same length but its port is out of range most of the time).
+/// Decodes an id, or returns `None` if it is invalid. A `UNIQ_KEY` has the same length, but its port is usually out of
+/// range.
 #[must_use]
 pub fn decode(id: &str) -> Option<(SocketAddr, PhysicalOffset)> {
     let mut bytes = [0_u8; 28];

@@ -1,13 +1,14 @@
-//! RocketMQ's words and bytes, pure: no clock, no I/O, no async.
+//! RocketMQ's wire and storage formats. This module is pure: it uses no clock, I/O or async code.
 //!
 //! ```text
-//! frame   u32 length | header word | header | body      (frame/, command.rs; JSON or binary header)
+//! frame   u32 length | header word | header | body        (frame/, command.rs; JSON or binary header)
 //! header  typed view of the ext fields, one per request   (headers/, one file per family)
-//! body    record bytes, JSON of Java's dialect, batches   (record.rs, batch.rs, body/)
+//! body    stored records, fastjson-style JSON, batches    (record/, batch.rs, body/)
 //! ```
 //!
-//! Invariants: decode(encode(x)) == x; any split of the input gives the same frames; nothing is allocated by a length
-//! that has not been checked against what is there. Must not know: sockets, brokers, the store's files.
+//! Invariants: `decode(encode(x)) == x`; the input gives the same frames however it is split; a length is checked
+//! against the available bytes before memory is allocated for it. The module must not depend on sockets, brokers or
+//! store files.
 
 pub mod auto_switch;
 pub mod batch;

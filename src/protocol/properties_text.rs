@@ -1,7 +1,8 @@
 //! Text of `java.util.Properties`: the bodies of 25, 26, 318, 319 and Java's `.conf` files.
 //!
-//! Comments start with `#` or `!`; the key ends at the first `=`, `:` or blank that is not escaped; a backslash escapes, also
-//! the end of a line; `\uXXXX` is a UTF-16 unit. Unlike Java's reader, which takes bytes as Latin-1, other characters stay themselves.
+//! Comments start with `#` or `!`; the key ends at the first `=`, `:` or blank that is not escaped; a backslash
+//! escapes, also the end of a line; `\uXXXX` is a UTF-16 unit. Unlike Java's reader, which takes bytes as Latin-1,
+//! other characters stay themselves.
 
 /// A `\u` that is not followed by four hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -33,12 +34,13 @@ pub(crate) struct Entry {
     pub last_line: usize,
 }
 
-/// The lines of a text; they end with `\n`, `\r` or both.
+/// Splits a text into lines, which end with `\n`, `\r` or both.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(|line| line.split('\r'))
 }
 
-/// All but comments and empty lines. What `is_blank` is dropped before a key and before a value.
+/// Iterates over the entries, skipping comments and empty lines. Characters that satisfy `is_blank` are dropped before
+/// a key and before a value.
 pub(crate) fn entries(text: &str, is_blank: fn(char) -> bool) -> impl Iterator<Item = Entry> {
     let mut lines = (1..).zip(lines(text).map(move |line| line.trim_start_matches(is_blank)));
     std::iter::from_fn(move || {
@@ -67,7 +69,8 @@ fn key_end(line: &str) -> usize {
     end.unwrap_or(line.len())
 }
 
-/// The text without escapes, and whether all could be read. One that cannot, and half a pair of surrogates alone, become U+FFFD.
+/// Returns the unescaped text and whether all escapes were valid. Invalid escapes and unpaired surrogates become
+/// U+FFFD.
 pub(crate) fn unescape(text: &str) -> (String, bool) {
     // UTF-16, because two escapes may make one character.
     let (mut units, mut is_valid, mut characters) = (Vec::with_capacity(text.len()), true, text.chars());
@@ -91,9 +94,10 @@ pub(crate) fn unescape(text: &str) -> (String, bool) {
     (String::from_utf16_lossy(&units), is_valid)
 }
 
-/// One `key=value` line per pair.
+/// Writes one `key=value` line per pair.
 ///
-/// Only what a reader would take otherwise is escaped: Java's broker escapes nothing at all, and people read this text.
+/// Only characters that a parser would misread are escaped, because Java's broker escapes nothing and people read this
+/// text.
 #[must_use]
 pub fn write<'p>(pairs: impl IntoIterator<Item = (&'p str, &'p str)>) -> String {
     let mut text = String::new();

@@ -1,4 +1,4 @@
-//! What a producer is given to take a timer message back (Java: `RecallMessageHandle`).
+//! The handle with which a producer recalls a timer message (Java: `RecallMessageHandle`).
 
 use base64::Engine;
 use base64::alphabet::URL_SAFE;
@@ -16,39 +16,39 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecallHandle {
-    /// The topic that it was sent to.
+    /// The topic that the message was sent to.
     pub topic: String,
-    /// `brokerName` of who has it.
+    /// The `brokerName` of the broker that stores the message.
     pub broker: String,
-    /// The first millisecond of its slot; it can be recalled before that.
+    /// The first millisecond of the message's time slot. The message can be recalled before that time.
     pub time: Millis,
-    /// Its `UNIQ_KEY`.
+    /// The message's `UNIQ_KEY`.
     pub unique_key: String,
 }
 
-/// A text is no handle.
+/// The error for a string that is not a valid recall handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("recall handle is invalid")]
 #[non_exhaustive]
 pub struct InvalidHandle;
 
 impl RecallHandle {
-    /// As it is sent.
+    /// Encodes the handle in its Base64 wire form.
     #[must_use]
     pub fn encode(&self) -> String {
         let RecallHandle { topic, broker, time, unique_key } = self;
         BASE64.encode(format!("v1 {topic} {broker} {time} {unique_key}"))
     }
 
-    /// Reads it.
+    /// Decodes a handle from its wire form.
     ///
     /// # Errors
-    /// It is not of that form.
+    /// The string is not a valid handle.
     pub fn decode(text: &str) -> Result<RecallHandle, InvalidHandle> {
         let text = BASE64.decode(text).ok().and_then(|bytes| String::from_utf8(bytes).ok()).ok_or(InvalidHandle)?;
         let fields: Vec<&str> = text.splitn(5, ' ').collect();
         let ["v1", topic, broker, time, unique_key] = fields[..] else { return Err(InvalidHandle) };
-        // The key becomes the value of a property.
+        // The key becomes a property value, so it must not be empty or contain property separators.
         if unique_key.is_empty() || unique_key.contains(['\u{1}', '\u{2}']) {
             return Err(InvalidHandle);
         }

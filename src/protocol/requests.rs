@@ -1,28 +1,30 @@
-//! What is served here: by port and code, what a request competes with, and what its server needs for it.
+//! Table of the supported requests: for each port and request code, the admission lane and the broker state that the
+//! request requires.
 //!
-//! Admission takes lanes from here, and a broker that joins its group, copies another one or does not lead refuses what [`Requirement`] more than it
-//! has. A new request is a line here and one in its port's handler; `tests/integration/container/requests.rs` sends every code to every port and finds
-//! out who forgot either. A code without a line is answered with `REQUEST_CODE_NOT_SUPPORTED`, in Java's words.
+//! Admission control takes the lane from this table. A broker that is pre-online, a slave or a DLedger follower rejects
+//! requests whose [`Requirement`] it does not meet. A new request needs a line here and one in its port's handler;
+//! `tests/integration/container/requests.rs` sends every code to every port and detects if either is missing. An
+//! unlisted code gets `REQUEST_CODE_NOT_SUPPORTED` with Java's remark.
 
 use super::codes::own;
 use super::codes::request::*;
 
-/// Whose port a request comes to.
+/// The kind of server port on which a request arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Port {
-    /// One of a broker's two.
+    /// Either of a broker's two remoting ports.
     Broker,
-    /// The NameServer's.
+    /// The NameServer's port.
     NameServer,
-    /// One of the container's own two.
+    /// Either of the container's own two remoting ports.
     Container,
-    /// The Controller's.
+    /// The Controller's port.
     Controller,
 }
 
-/// What a request competes with. Each lane has its own limits, so sends never starve heartbeats or administration, and
-/// held long polls never starve sends. Java separates them by thread pool.
+/// A class of requests that share admission limits. Each lane has its own limits, so sends never starve heartbeats or
+/// administration, and held long polls never starve sends. Java separates them by thread pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     /// Sending, in all its forms (Java: `sendMessageExecutor` and its relatives).
@@ -37,7 +39,7 @@ impl Lane {
     /// All lanes.
     pub const ALL: [Lane; 3] = [Lane::Send, Lane::Fetch, Lane::Control];
 
-    /// The word for remarks and metric labels.
+    /// Returns the lane's name for remarks and metric labels.
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {
@@ -48,59 +50,59 @@ impl Lane {
     }
 }
 
-/// What a broker needs to do what it is asked for, and who has that.
+/// The capability that a broker needs in order to serve a request. The table shows which brokers have it.
 ///
 /// ```text
-///            joins its group    slave                  member of a DLedger group
-/// Write      no                 no                     who leads
-/// GiveBack   no                 asks another master    who leads
-/// Lock       no                 yes                    who leads
-/// Tables     yes                no                     who leads
-/// Rewind     yes                no                     who leads: all others are slaves
-/// Read       no                 `slaveReadEnable`      as any broker
-/// Position   no                 yes                    who has the position, or knows the ends
-/// Ends       yes                yes                    who knows them; others wait until they do
-/// Online     no                 yes                    yes
-/// Source     not as a master    yes                    yes
+///            pre-online        slave                        member of a DLedger group
+/// Write      no                no                           the leader
+/// GiveBack   no                forwards to another master   the leader
+/// Lock       no                yes                          the leader
+/// Tables     yes               no                           the leader
+/// Rewind     yes               no                           the leader (all others are slaves)
+/// Read       no                `slaveReadEnable`            as any broker
+/// Position   no                yes                          if it has the consumer offset or the queue bounds
+/// Ends       yes               yes                          if it knows the queue bounds; otherwise the request waits
+/// Online     no                yes                          yes
+/// Source     not as a master   yes                          yes
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Requirement {
-    /// Nothing: any broker says what it knows.
+    /// Any broker can serve the request.
     Nothing,
-    /// A log that takes new messages.
+    /// The commit log must accept new messages.
     Write,
-    /// A log that takes a message again which a consumer gives back.
+    /// The broker must be able to store a message that a consumer sends back for a retry.
     GiveBack,
-    /// To be the one that all consumers ask for a queue.
+    /// The broker must be the one that all consumers contact for a queue, as queue locks and POP require.
     Lock,
-    /// Say over topics and groups.
+    /// The broker must be allowed to change topics and subscription groups.
     Tables,
-    /// Say over the positions of a whole group.
+    /// The broker must be allowed to reset the consumer offsets of a whole group.
     Rewind,
-    /// Messages for consumers.
+    /// The broker must be allowed to serve messages to consumers.
     Read,
-    /// The newest position of a consumer, or where a new one begins.
+    /// The broker must know the latest consumer offset, or the offset at which a new consumer starts.
     Position,
-    /// To know where queues begin and end.
+    /// The broker must know the min and max offsets of its queues.
     Ends,
-    /// To take part in its group: what it is told now must not be forgotten.
+    /// The broker must have finished its pre-online phase, so that the update is not lost.
     Online,
-    /// Tables that others may copy.
+    /// The broker's metadata tables must be fit for other brokers to replicate.
     Source,
 }
 
-/// On what terms a request is served.
+/// The conditions under which a request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RequestPolicy {
-    /// What it competes with.
+    /// The admission lane of the request.
     pub lane: Lane,
-    /// What its server needs for it.
+    /// The capability that the broker needs to serve the request.
     pub needs: Requirement,
 }
 
-/// Of a code that nobody serves: it is only refused.
+/// The default policy also applies to unsupported codes, which are only rejected.
 impl Default for RequestPolicy {
     fn default() -> RequestPolicy {
         RequestPolicy { lane: Lane::Control, needs: Requirement::Nothing }
@@ -111,7 +113,7 @@ impl Port {
     /// All ports.
     pub const ALL: [Port; 4] = [Port::Broker, Port::NameServer, Port::Container, Port::Controller];
 
-    /// On what terms a request is served at this port; `None` when it is not.
+    /// Returns the policy for a request code on this port, or `None` if the port does not serve it.
     #[must_use]
     pub fn policy(self, code: i32) -> Option<RequestPolicy> {
         match self {
@@ -123,14 +125,18 @@ impl Port {
     }
 }
 
-/// One port's lines as a function; a code listed twice would not compile. A line without columns has [`RequestPolicy::default`].
+/// Turns one port's table into a lookup function. A code listed twice does not compile. A line without columns gets
+/// [`RequestPolicy::default`].
 macro_rules! table {
     ($(#[$doc:meta])* $port:ident { $($code:path $(| $lane:ident | $needs:ident)?;)* }) => {
         $(#[$doc])*
         #[deny(unreachable_patterns)]
         fn $port(code: i32) -> Option<RequestPolicy> {
             match code {
-                $($code => Some(RequestPolicy { $(lane: Lane::$lane, needs: Requirement::$needs,)? ..RequestPolicy::default() }),)*
+                $($code => Some(RequestPolicy {
+                    $(lane: Lane::$lane, needs: Requirement::$needs,)?
+                    ..RequestPolicy::default()
+                }),)*
                 _ => None,
             }
         }
@@ -308,7 +314,8 @@ table! {
         UPDATE_CONTROLLER_CONFIG;
         GET_CONTROLLER_CONFIG;
 
-        // In a lane of its own: requests that wait for a commit must not keep it from coming.
+        // Peer messages have their own lane, so that requests waiting for a commit cannot block the messages that
+        // complete it.
         own::CONTROLLER_PEER | Send | Nothing;
     }
 }
@@ -318,7 +325,7 @@ mod tests {
     use super::*;
     use crate::protocol::codes::request_name;
 
-    /// What Java asks of clients.
+    /// Requests that servers send to clients.
     const SERVED_BY_CLIENTS: [i32; 6] = [
         CHECK_TRANSACTION_STATE,
         NOTIFY_CONSUMER_IDS_CHANGED,
@@ -328,7 +335,7 @@ mod tests {
         NOTIFY_UNSUBSCRIBE_LITE,
     ];
 
-    /// What no server of Java 5.5.0 answers either: codes without a sender, and those of access lists before 5.3.
+    /// Codes that Java 5.5.0 does not serve either: those that are never sent, and the ACL requests from before 5.3.
     const UNUSED_IN_JAVA: [i32; 19] = [
         QUERY_BROKER_OFFSET,
         GET_TOPIC_CONFIG_LIST,
@@ -351,11 +358,11 @@ mod tests {
         ACK_LITE_MESSAGE,
     ];
 
-    /// What Java serves and this program refuses.
+    /// Codes that Java serves and mqcontainer rejects.
     const UNSUPPORTED: &[&[i32]] = &[
         // POP in RocksDB.
         &[POP_ROLLBACK],
-        // Access.
+        // Authentication and authorization.
         &[
             AUTH_CREATE_USER,
             AUTH_UPDATE_USER,
@@ -388,7 +395,7 @@ mod tests {
             let Some(name) = request_name(code) else { continue };
             let served = usize::from(Port::ALL.iter().any(|port| port.policy(code).is_some()));
             let occurrences = served + not_served().filter(|other| **other == code).count();
-            assert_eq!(occurrences, 1, "{name} ({code}) is served, or stands in one of the lists above");
+            assert_eq!(occurrences, 1, "{name} ({code}) must be either served or in exactly one of the lists above");
         }
     }
 }

@@ -1,21 +1,24 @@
-//! Where separators stand, eight bytes at a glance: headers and properties are looked through for every message.
+//! Byte search that examines eight bytes at a time. It speeds up the parsing of headers and properties, which happens
+//! for every message.
 
 const LOW_BITS: u64 = u64::from_le_bytes([1; 8]);
 const HIGH_BITS: u64 = LOW_BITS << 7;
 
-/// Marks the bytes of a word that are below `limit`, at most 128. The lowest mark is always right; a borrow may set false ones above it.
+/// Returns a mask with the high bit set in each byte of `word` that is below `limit` (at most 128). The lowest set bit
+/// is always correct; a borrow may set false ones above it.
 #[inline]
 pub(super) fn mask_below(word: u64, limit: u8) -> u64 {
     word.wrapping_sub(LOW_BITS * u64::from(limit)) & !word & HIGH_BITS
 }
 
-/// Marks the bytes of a word that are `byte`, with the same reservation.
+/// Returns a mask with the high bit set in each byte of `word` that equals `byte`. Only the lowest set bit is reliable.
 #[inline]
 pub(super) fn mask_equal(word: u64, byte: u8) -> u64 {
     mask_below(word ^ (LOW_BITS * u64::from(byte)), 1)
 }
 
-/// The first byte from `start` on that `marks` finds; it may look for anything but 0xff, with which the last word is filled up.
+/// Returns the index of the first byte from `start` on that `mask_of` flags. `mask_of` must not flag 0xff, which pads
+/// the last word.
 #[inline]
 pub(super) fn position(bytes: &[u8], start: usize, mask_of: impl Fn(u64) -> u64) -> Option<usize> {
     let mut at = start;

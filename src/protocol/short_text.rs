@@ -1,10 +1,11 @@
-//! The key of a message on its way into an answer.
+//! An inline string that carries a message's unique key to the response without allocating.
 
 use std::ops::Deref;
 
 use smallvec::SmallVec;
 
-/// A text that needs no memory of its own up to 56 bytes, such as the unique key that clients give a message: 32, over gRPC 34, with IPv6 56.
+/// A string that is stored inline up to 56 bytes. That fits the unique key that clients give a message: 32 bytes, 34
+/// over gRPC, 56 with IPv6.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShortText {
     bytes: SmallVec<[u8; 56]>,
@@ -21,7 +22,7 @@ impl Deref for ShortText {
 
     fn deref(&self) -> &str {
         let text = std::str::from_utf8(&self.bytes);
-        debug_assert!(text.is_ok(), "it was a text");
+        debug_assert!(text.is_ok(), "the bytes came from a string and must be UTF-8");
         text.unwrap_or_default()
     }
 }

@@ -39,7 +39,7 @@ pub fn with_transaction(sys_flag: i32, transaction: i32) -> i32 {
 
 /// Bits of a pull's `sysFlag`.
 pub mod pull {
-    /// `commitOffset` is to be kept.
+    /// The broker must commit the request's `commitOffset`.
     pub const COMMIT_OFFSET: i32 = 0x1;
     /// The broker may hold the request.
     pub const SUSPEND: i32 = 0x2;

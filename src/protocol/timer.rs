@@ -1,28 +1,29 @@
-//! What the properties of a timer message say.
+//! Parsing of the properties of timer messages.
 
 use super::ids::Millis;
 use super::properties::{self, key};
 
-/// Those that concern its delivery, found in one pass; of equal names the last one counts.
+/// The properties that control a timer message's delivery, found in one pass. If a name occurs twice, the last value
+/// counts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Properties<'p> {
     delay_seconds: Option<&'p str>,
     delay_millis: Option<&'p str>,
     deliver_at_millis: Option<&'p str>,
-    /// `TIMER_OUT_MS`: a broker has given it a slot.
+    /// `TIMER_OUT_MS`: the time slot that a broker has assigned to the message.
     pub slot: Option<&'p str>,
     /// `REAL_TOPIC`.
     pub topic: Option<&'p str>,
     /// `UNIQ_KEY`.
     pub unique_key: Option<&'p str>,
-    /// `TIMER_DEL_UNIQKEY`: it is no message, but takes back the one of its slot with this key.
+    /// `TIMER_DEL_UNIQKEY`: present on a recall record, which cancels the message with this key in the same slot.
     pub recalls: Option<&'p str>,
-    /// `TIMER_ROLL_TIMES`: a Java broker has written it again.
+    /// `TIMER_ROLL_TIMES`: present if a Java broker has rolled (rewritten) the message.
     pub rolled: Option<&'p str>,
 }
 
 impl<'p> Properties<'p> {
-    /// Reads them.
+    /// Extracts the timer properties from a record's stored properties.
     #[must_use]
     pub fn parse(stored: &'p [u8]) -> Properties<'p> {
         let mut parsed = Properties::default();
@@ -49,7 +50,8 @@ impl<'p> Properties<'p> {
         self.delay_seconds.or(self.delay_millis).or(self.deliver_at_millis).is_some()
     }
 
-    /// That time, of a message that is stored at `stored`; none when it is no number.
+    /// Returns the requested delivery time of a message stored at `stored`, or `None` if the property is absent or not
+    /// a number.
     #[must_use]
     pub fn delivery_time(&self, stored: Millis) -> Option<Millis> {
         Some(match (self.delay_seconds, self.delay_millis) {
@@ -60,7 +62,7 @@ impl<'p> Properties<'p> {
     }
 }
 
-/// The slot of a time: `slot < time <= slot + precision`.
+/// Returns the time slot that contains `time`: `slot < time <= slot + precision`.
 #[must_use]
 pub fn slot_of(time: Millis, precision_millis: i64) -> Millis {
     Millis(time.plus(-1).0 / precision_millis * precision_millis)

@@ -1,8 +1,8 @@
-//! Names of topics and groups: what is allowed, what the system keeps for itself (`TopicValidator`, `MixAll`, `NamespaceUtil`).
+//! Naming rules and reserved names for topics and groups (Java: `TopicValidator`, `MixAll`, `NamespaceUtil`).
 
 /// Longest topic.
 pub const TOPIC_LENGTH_MAX: usize = 127;
-/// Longest group: room for the prefixes of its retry topics.
+/// Maximum length of a group name, which leaves space for the prefix of its retry topic.
 pub const GROUP_LENGTH_MAX: usize = 120;
 /// Longest retry or dead letter topic.
 pub const RETRY_TOPIC_LENGTH_MAX: usize = 255;
@@ -11,11 +11,12 @@ pub const RETRY_TOPIC_LENGTH_MAX: usize = 255;
 pub const RETRY_PREFIX: &str = "%RETRY%";
 /// Prefix of a group's dead letter topic.
 pub const DLQ_PREFIX: &str = "%DLQ%";
-/// Prefix of light queues.
+/// Prefix of light message queues (LMQ).
 pub const LMQ_PREFIX: &str = "%LMQ%";
 /// Prefix of topics of the system.
 pub const SYSTEM_PREFIX: &str = "rmq_sys_";
-/// The group that takes delayed messages out of the schedule topic, as far as statistics go (`MixAll.SCHEDULE_CONSUMER_GROUP`).
+/// The group that takes delayed messages out of the schedule topic, as far as statistics go
+/// (`MixAll.SCHEDULE_CONSUMER_GROUP`).
 pub const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 /// Prefix of consumer groups of the system.
 pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
@@ -26,11 +27,11 @@ pub const LOGICAL_BROKER_PREFIX: &str = "__syslo__";
 pub const AUTO_CREATE: &str = "TBW102";
 /// Delayed messages, one queue per level.
 pub const SCHEDULE: &str = "SCHEDULE_TOPIC_XXXX";
-/// For benchmarks.
+/// The topic for benchmarks.
 pub const BENCHMARK: &str = "BenchmarkTest";
 /// Prepared messages of transactions.
 pub const TRANSACTION_HALF: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
-/// Ends of transactions.
+/// Op records, which mark half messages as committed or rolled back.
 pub const TRANSACTION_OP_HALF: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 /// [`TRANSACTION_HALF`] of the RocksDB store (5.5).
 pub const ROCKSDB_TRANSACTION_HALF: &str = "RMQ_SYS_ROCKSDB_TRANS_HALF_TOPIC";
@@ -48,26 +49,28 @@ pub const OFFSET_MOVED_EVENT: &str = "OFFSET_MOVED_EVENT";
 pub const ROCKSDB_OFFSET: &str = "CHECKPOINT_TOPIC";
 /// Messages of the timer wheel.
 pub const WHEEL_TIMER: &str = "rmq_sys_wheel_timer";
-/// Which of them are delivered. Not in the table of topics; Java passes it over.
+/// Records which timer messages have been delivered. It is not in the topic table, and Java ignores it.
 pub const TIMER_PROGRESS: &str = "rmq_sys_timer_progress";
-/// Check points of pops, followed by the cluster.
+/// Prefix of the revive topic, which holds POP checkpoints. The cluster name follows.
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
-/// The group whose offsets say how much of that topic is done with.
+/// The group whose consumer offsets record how much of the revive topic has been processed.
 pub const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
-/// Copies of popped messages whose files were deleted before they were acknowledged. Ours, and not in the table of topics.
+/// Copies of popped messages whose files were deleted before they were acknowledged. Only mqcontainer uses it, and it
+/// is not in the topic table.
 pub const POP_KEPT: &str = "rmq_sys_pop_kept";
 /// Members of a broker group, followed by the broker's name.
 pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
-/// The first record of each term of a DLedger group. Not in the table of topics; Java opens a directory with it as any other.
+/// The first record of each term of a DLedger group. It is not in the topic table; Java opens a store that contains it
+/// normally.
 pub const DLEDGER_EPOCH: &str = "rmq_sys_dledger_epoch";
-/// Changes of the topics and groups of a DLedger group, one message each. Not in the table of topics either.
+/// Changes of the topics and groups of a DLedger group, one message each. It is not in the topic table.
 pub const DLEDGER_TABLES: &str = "rmq_sys_dledger_tables";
-/// Consumer offsets of a DLedger group. Not in the table of topics either; releases that do not know it pass it over.
+/// Consumer offsets of a DLedger group. It is not in the topic table, and older releases ignore it.
 pub const DLEDGER_OFFSETS: &str = "rmq_sys_dledger_offsets";
-/// One message for each deletion of a topic. Not in the table of topics; Java and older releases pass it over.
+/// One message for each deletion of a topic. It is not in the topic table; Java and older releases ignore it.
 pub const TOPIC_TOMBSTONES: &str = "rmq_sys_topic_tombstones";
-/// Deletions of lite topics and evictions of their subscribers. Not in the table of topics; Java and older releases
-/// pass it over.
+/// Deletions of lite topics and evictions of their subscribers. It is not in the topic table; Java and older releases
+/// ignore it.
 pub const LITE_JOURNAL: &str = "rmq_sys_lite_journal";
 /// The group whose offset says how many of those deletions a table of consumer offsets reflects.
 pub const LITE_JOURNAL_GROUP: &str = "CID_RMQ_SYS_LITE_JOURNAL";
@@ -173,7 +176,8 @@ fn check(kind: &'static str, name: &str, limit: usize) -> Result<(), NameError> 
     Ok(())
 }
 
-/// Whether the topic belongs to the system. A broker adds its cluster's and its own name.
+/// Returns whether this is a system topic. A broker additionally treats its cluster name and broker name as system
+/// topics.
 #[must_use]
 pub fn is_system(topic: &str) -> bool {
     topic.starts_with(SYSTEM_PREFIX) || SYSTEM_TOPICS.contains(&topic)

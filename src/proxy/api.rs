@@ -1,4 +1,5 @@
-//! The messages of gRPC, generated from the interfaces in `proto/`, whose README has the command.
+//! The gRPC message types, generated from the definitions in `proto/`. The README there has the command that
+//! regenerates them.
 
 pub use generated::apache::rocketmq::v2::*;
 pub use generated::google::protobuf::{Duration, Timestamp};
@@ -6,7 +7,7 @@ pub use generated::{health, reflection};
 
 use crate::protocol::ids::Millis;
 
-/// All interfaces as a `FileDescriptorSet`, each file after those that it imports.
+/// All protobuf definitions as an encoded `FileDescriptorSet`. Each file comes after the files that it imports.
 pub const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/descriptors.bin");
 
 #[allow(missing_docs, clippy::all, reason = "generated")]
@@ -32,13 +33,13 @@ mod generated {
 }
 
 impl Duration {
-    /// So many milliseconds.
+    /// Creates a duration from a number of milliseconds.
     #[must_use]
     pub fn from_millis(millis: i64) -> Duration {
         Duration { seconds: millis / 1_000, nanos: (millis % 1_000) as i32 * 1_000_000 }
     }
 
-    /// Whole milliseconds, or the nearest number that there is.
+    /// Returns the duration in whole milliseconds, saturating on overflow.
     #[must_use]
     pub fn millis(self) -> i64 {
         self.seconds.saturating_mul(1_000).saturating_add(i64::from(self.nanos / 1_000_000))
@@ -52,7 +53,8 @@ impl From<std::time::Duration> for Duration {
 }
 
 impl From<Millis> for Timestamp {
-    /// Clients throw on a time after the year 9999, and would never get past the message that has it.
+    /// Clamps the time to the years 1970 to 9999. Clients throw on a later time, and would never get past the message
+    /// that carries it.
     fn from(time: Millis) -> Timestamp {
         let Duration { seconds, nanos } = Duration::from_millis(time.0.clamp(0, 253_402_300_799_999));
         Timestamp { seconds, nanos }
@@ -60,7 +62,7 @@ impl From<Millis> for Timestamp {
 }
 
 impl Timestamp {
-    /// As brokers count time.
+    /// Returns the time in milliseconds since the Unix epoch, as brokers represent it.
     #[must_use]
     pub fn millis(self) -> Millis {
         Millis(Duration { seconds: self.seconds, nanos: self.nanos }.millis())

@@ -1,4 +1,4 @@
-//! Calls to brokers, and which of them have failed lately.
+//! Connection pools for requests to brokers, and a record of the brokers that failed recently.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -17,25 +17,26 @@ use crate::protocol::command::{Command, ExtFields};
 use crate::protocol::json;
 use crate::remoting::{CallError, Client, Connection, Service};
 
-/// How long a server may take for an answer.
+/// How long the Proxy waits for a response from a broker or NameServer.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same while there is another one to turn to; clients give up after three seconds by default.
+/// The response timeout while another server remains to be tried. Clients give up after three seconds by default.
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Broker names that are remembered.
+/// The number of broker names at which the permits of idle brokers are discarded.
 const BROKER_NAMES_MAX: usize = 4_096;
 
-/// Connections of one kind to a broker. The next is opened when those before it are full, as calls that share one share its writes.
+/// The maximum number of connections to one broker for each `CallKind`. Another connection is opened only when the
+/// earlier ones are full, because calls on the same connection can share socket writes.
 const POOL_SIZE: usize = 16;
 
-/// Calls on one of them.
+/// The maximum number of concurrent calls on one pooled connection.
 const CALLS_PER_CONNECTION: usize = 512;
 
 /// How long sends avoid a broker that has failed.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 
-/// Sends have connections of their own.
+/// Selects the connection pool. Sends use separate connections so that they do not delay other requests.
 #[derive(Clone, Copy)]
 enum CallKind {
     Send,
@@ -44,7 +45,7 @@ enum CallKind {
 
 type CallResult = Result<Command, Error>;
 
-/// By kind and lane.
+/// One value for each pooled connection, indexed by `CallKind` and then by position in the pool.
 type Pools<T> = [[T; POOL_SIZE]; 2];
 
 fn new_pools<T>(make: &dyn Fn() -> T) -> Pools<T> {
@@ -54,11 +55,12 @@ fn new_pools<T>(make: &dyn Fn() -> T) -> Pools<T> {
 /// The connections to brokers.
 pub(super) struct Brokers {
     clients: Pools<Client>,
-    /// By broker name, so that one that hangs takes nothing from the others.
+    /// Permits for concurrent calls. Each broker name has its own, so that a hung broker cannot use up those of the
+    /// others.
     permits: Mutex<HashMap<Arc<str>, Arc<Pools<Semaphore>>>>,
-    /// Opens the links of single clients.
+    /// Opens links, which are connections to a broker that are dedicated to one client.
     link_client: Client,
-    /// Addresses, each with the time until which it is avoided.
+    /// The addresses of recently failed brokers, each with the time until which it is avoided.
     failed_until: Mutex<Vec<(Arc<str>, Duration)>>,
     routes: Arc<Routes>,
     clock: Arc<dyn Clock>,
@@ -77,7 +79,7 @@ impl Brokers {
         }
     }
 
-    /// Has a message stored.
+    /// Sends a request that stores a message, using the pool for sends.
     pub(super) fn send(
         &self,
         master: &Master,
@@ -87,7 +89,7 @@ impl Brokers {
         self.call(CallKind::Send, master, command, timeout)
     }
 
-    /// Any other request that is answered at once.
+    /// Sends a request that is neither a message send nor a long poll.
     pub(super) fn request(&self, master: &Master, command: Command) -> impl Future<Output = CallResult> {
         self.request_with_timeout(master, command, RESPONSE_TIMEOUT)
     }
@@ -101,7 +103,7 @@ impl Brokers {
         self.call(CallKind::Other, master, command, timeout)
     }
 
-    /// A connection for the client at `from` alone.
+    /// Opens a connection to `master` that is dedicated to the client at address `from`.
     pub(super) async fn link(
         &self,
         master: &Master,
@@ -121,7 +123,7 @@ impl Brokers {
             .any(|(address, until)| *address == master.address && self.clock.monotonic() < *until)
     }
 
-    /// Whether a broker of this name was ever called.
+    /// Returns whether the Proxy has called a broker with this name.
     pub(super) fn was_contacted(&self, name: &str) -> bool {
         locked(&self.permits).contains_key(name)
     }
@@ -141,14 +143,15 @@ impl Brokers {
         let Some((client, _permit)) =
             connections.find_map(|(client, permits)| Some((client, permits.try_acquire().ok()?)))
         else {
-            let reason = format!("flow limit; too many calls wait for {}", master.name);
+            let reason = format!("flow limit; too many calls are waiting for broker {}", master.name);
             return Err(Error::Refused(Code::TooManyRequests, reason));
         };
         let result = client.call(&master.address, command, timeout).await;
         self.record_outcome(master, result.map_err(Error::from).and_then(ensure_success))
     }
 
-    /// Passes an outcome on, and remembers if it says that the broker is gone or leads no longer.
+    /// Returns `outcome` unchanged. If it shows that the broker is unreachable or no longer the master, marks the
+    /// broker as failed and makes routes refresh sooner.
     fn record_outcome<T>(&self, master: &Master, outcome: Result<T, Error>) -> Result<T, Error> {
         use response::{NO_PERMISSION, SERVICE_NOT_AVAILABLE, SLAVE_NOT_AVAILABLE};
         let has_failed = matches!(
@@ -166,14 +169,14 @@ impl Brokers {
     }
 }
 
-/// A request with the fields that `header` writes.
+/// Builds a request with the header fields that `header` writes.
 pub(super) fn command(code: i32, header: impl FnOnce(&mut ExtFields)) -> Command {
     let mut command = Command { code, ext: ExtFields::with_capacity(16, 512), ..Command::default() };
     header(&mut command.ext);
     command
 }
 
-/// A request or response that is all body.
+/// Builds a request or response with a JSON body and no header fields.
 pub(super) fn command_with_body(code: i32, body: &impl serde::Serialize) -> Command {
     Command { code, body: json::to_java(body).into(), ..Command::default() }
 }

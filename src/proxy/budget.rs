@@ -1,4 +1,5 @@
-//! Bytes that connections make the Proxy hold. Each may have as much as it leaves to the others, so one that is stuck starves nobody.
+//! Memory budgets for the requests and responses that the Proxy buffers for client connections. A connection may hold
+//! only as many bytes as remain free in the budget, so a stuck connection cannot starve the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -7,27 +8,28 @@ use bytes::Bytes;
 
 use super::Error;
 
-/// What a connection may hold whatever the others do.
+/// The number of bytes that a connection may always hold, even if the budget is exhausted.
 const GUARANTEED_BYTES: usize = 64 * 1024;
 
-/// Small responses of a connection's streams that wait on no account: a transaction's check gets past large messages.
+/// How many small streamed responses a connection may have queued without being charged for them. This lets a
+/// transaction check-back through while large messages fill the connection's account.
 const SMALL_RESPONSES_MAX: usize = 32;
 
-/// The bytes of all connections.
+/// A byte limit shared by all connections, and their total usage.
 pub(super) struct Budget {
     limit_name: &'static str,
     limit: usize,
     held: AtomicUsize,
 }
 
-/// Those of one connection.
+/// One connection's usage of a `Budget`.
 pub(super) struct Account {
     budget: Arc<Budget>,
     held: AtomicUsize,
     small_responses: AtomicUsize,
 }
 
-/// Those of one request or response, until it is dropped.
+/// The bytes that one request or response has charged to an `Account`. Dropping the charge releases them.
 pub(super) struct Charge {
     account: Arc<Account>,
     bytes: usize,
@@ -52,14 +54,14 @@ impl Account {
         Charge { account: Arc::clone(self), bytes: 0 }
     }
 
-    /// Counts `content` until the last piece of it is dropped.
+    /// Charges `content` to this account until the last slice of the returned buffer is dropped.
     pub(super) fn hold(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
         let mut charge = self.charge();
         charge.grow(content.len())?;
         Ok(charge.attach(content))
     }
 
-    /// The same, but for the first [`SMALL_RESPONSES_MAX`].
+    /// Like `hold`, but up to [`SMALL_RESPONSES_MAX`] buffers at a time are not charged.
     pub(super) fn hold_small(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
         match self
             .small_responses
@@ -79,7 +81,8 @@ impl Charge {
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let Account { budget, held, .. } = &*self.account;
         let (account_total, budget_total) = (held.load(Relaxed) + bytes, budget.held());
-        // A message above the limit passes when it is alone, or it would block its queue for ever.
+        // A message larger than the limit is accepted when nothing else is held. Otherwise it would block its queue
+        // forever.
         if budget_total > 0 && account_total > GUARANTEED_BYTES.max(budget.limit.saturating_sub(budget_total)) {
             return Err(Error::Busy(budget.limit_name));
         }
@@ -95,7 +98,7 @@ impl Charge {
         self.account.budget.held.fetch_sub(bytes, Relaxed);
     }
 
-    /// Lets the charge end with `content`, wherever that is handed.
+    /// Ties the charge to `content`, so that it is released when the returned buffer is dropped.
     pub(super) fn attach(self, content: Vec<u8>) -> Bytes {
         Bytes::from_owner(ChargedBuffer { content, _charge: self })
     }

@@ -1,4 +1,5 @@
-//! What NameServers and brokers have said, kept so that a message costs no question, and so that it passes while they are silent.
+//! Cache for lookups at NameServers and brokers. It saves a lookup per message, and keeps messages flowing while those
+//! servers do not respond.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -10,19 +11,19 @@ use tokio::time::timeout;
 
 use super::{Error, locked};
 
-/// Names in one cache, as in Java. One more takes the place of any other.
+/// The maximum number of entries in one cache, as in Java. When the cache is full, a new entry evicts an arbitrary one.
 const ENTRIES_MAX: usize = 20_000;
 
-/// How long a caller waits for an answer when there is none yet.
+/// How long a caller waits for a value that is not cached yet.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long it waits for a newer one; clients give up after three seconds.
+/// How long a caller waits for a refresh before it uses the stale value. Clients give up after three seconds.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A question on its way. Boxed, as it is rare and would make the future of every call large.
+/// A lookup in progress. It is boxed because lookups are rare and would otherwise enlarge the future of every call.
 pub(super) type LoadFuture<'a, V> = Pin<Box<dyn Future<Output = Result<V, Error>> + Send + 'a>>;
 
-/// Answers by name. That something does not exist is not kept, so it is found as soon as it is made.
+/// Lookup results by name. "Not found" is never cached, so a topic or group is found as soon as it is created.
 pub(super) struct Cache<V> {
     entries: Mutex<HashMap<String, Entry<V>>>,
 }
@@ -39,7 +40,8 @@ impl<V> Default for Cache<V> {
 }
 
 impl<V: Clone> Cache<V> {
-    /// The value of `name`. The first caller who finds it as old as `age` asks again; the others go on with what there is.
+    /// Returns the value for `name`, calling `load` if none is cached. The first caller to find the value at least
+    /// `max_age` old refreshes it, while other callers keep using the stale value.
     pub(super) async fn get<'a>(
         &self,
         name: &str,
@@ -54,7 +56,7 @@ impl<V: Clone> Cache<V> {
         }
     }
 
-    /// The value of `name`, however old it is.
+    /// Returns the cached value for `name` regardless of its age, without loading it.
     pub(super) fn peek(&self, name: &str) -> Option<V> {
         locked(&self.entries).get(name)?.value.get().cloned()
     }
@@ -68,7 +70,7 @@ impl<V: Clone> Cache<V> {
             },
             None => match timeout(LOAD_TIMEOUT, cell.get_or_try_init(|| load)).await {
                 Ok(loaded) => loaded.cloned(),
-                Err(_) => Err(Error::Unreachable(format!("nobody answers questions about {name}"))),
+                Err(_) => Err(Error::Unreachable(format!("the lookup of {name} timed out"))),
             },
         };
         let mut entries = locked(&self.entries);
@@ -79,7 +81,7 @@ impl<V: Clone> Cache<V> {
         outcome
     }
 
-    /// The cell of `name`, and whether this caller is to refresh it.
+    /// Returns the cell for `name`, and whether this caller must refresh it.
     fn entry(&self, name: &str, now: Duration, max_age: Duration) -> (Arc<OnceCell<V>>, bool) {
         let mut entries = locked(&self.entries);
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(name) {

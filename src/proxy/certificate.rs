@@ -1,4 +1,5 @@
-//! The certificate of the Proxy's ports: made at the start, or read from files and read again while it runs.
+//! The TLS certificate of the Proxy's ports. It is either self-signed at startup, or loaded from files and reloaded
+//! periodically.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use super::{Error, Shared};
 use crate::config;
 use crate::env::{Certificate, Disk};
 
-/// The one that the configuration asks for.
+/// Generates or loads the certificate, as configured.
 pub(crate) fn load(options: &config::Proxy, disk: &dyn Disk) -> Result<Certificate, Error> {
     if options.is_self_signed {
         return Certificate::self_signed().map_err(|error| Error::Certificate(error.to_string()));
@@ -21,14 +22,17 @@ pub(crate) fn load(options: &config::Proxy, disk: &dyn Disk) -> Result<Certifica
     })
 }
 
-/// Takes up renewed files until the Proxy stops. Files that are damaged, or half replaced, change nothing.
+/// Reloads the certificate files periodically until the Proxy stops. If the files are corrupt or only partly replaced,
+/// the current certificate stays in use.
 pub(super) async fn watch(shared: Arc<Shared>) {
     let pool = shared.env.pool.share(1, 1);
     while tokio::time::timeout(shared.options.certificate_interval, shared.env.tasks.cancelled()).await.is_err() {
         let task_shared = Arc::clone(&shared);
         match pool.run(move || load(&task_shared.options, &*task_shared.env.disk)).await {
             Ok(Ok(certificate)) => shared.tls.replace(certificate),
-            Ok(Err(error)) => tracing::warn!(%error, "the Proxy goes on with the certificate that it has"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot reload the TLS certificate; the Proxy keeps using the current one")
+            }
             Err(_full) => {}
         }
     }

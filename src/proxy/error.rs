@@ -1,60 +1,60 @@
-//! What goes wrong, and the code and message that a gRPC client gets for it.
+//! The Proxy's errors, and the status code and message that a gRPC client receives for each.
 //!
-//! Applications match on the messages of Java's Proxy. Wherever that has a fixed text, ours starts with it, and our
-//! explanation follows after a semicolon.
+//! Applications match on the error messages of the Java Proxy. Where Java has a fixed text, the message starts with
+//! that text, followed by a semicolon and mqcontainer's explanation.
 
 use super::api::{Code, Status};
 use crate::dispatch;
 use crate::protocol::codes::{response, response_name};
 use crate::remoting::{CallError, PushError};
 
-/// Characters of a reason, which may repeat what a client has sent.
+/// The maximum length of a status message in characters. It needs a limit because it may quote client input.
 const REASON_CHARS_MAX: usize = 512;
 
 /// Java's Proxy reports the failures of its processors through a wrapped exception, so their texts start with this.
 pub(super) const PROXY_EXCEPTION_PREFIX: &str = "org.apache.rocketmq.proxy.common.ProxyException: ";
 
-/// Why the Proxy did not start, or did not do what a client asked for.
+/// The reason why the Proxy failed to start or to serve a client's request.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// One of its ports.
+    /// One of the Proxy's ports could not be opened.
     #[error(transparent)]
     Port(#[from] dispatch::Error),
-    /// Its certificate.
+    /// The TLS certificate could not be loaded or generated.
     #[error("the Proxy cannot offer TLS: {0}")]
     Certificate(String),
-    /// The request is wrong.
+    /// The request is rejected with this code and message.
     #[error("{1}")]
     Refused(Code, String),
-    /// The limit of this name is reached.
+    /// The named limit has been reached.
     #[error("the Proxy has reached {0}, try again later")]
     Busy(&'static str),
     /// The NameServer does not know this topic.
     #[error("no broker has the topic {0}: create it with mqadmin updateTopic")]
     NoRoute(String),
-    /// The brokers do not know this group.
+    /// The brokers do not know this consumer group.
     #[error("no broker has the group {0}: create it with mqadmin updateSubGroup")]
     NoGroup(String),
-    /// Nobody serves this broker name.
+    /// This broker name has no master.
     #[error("the NameServers know no master of {0}")]
     NoMaster(String),
-    /// There is nobody to ask.
+    /// No NameServer or broker could be reached.
     #[error("{0}")]
     Unreachable(String),
-    /// A broker gave no answer.
+    /// A call to a broker got no response.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// A broker said no.
-    #[error("the broker answers {} ({code}): {remark}", response_name(*.code).unwrap_or("an unknown code"))]
+    /// A broker responded with an error.
+    #[error("the broker responded with {} ({code}): {remark}", response_name(*.code).unwrap_or("an unknown code"))]
     Broker {
-        /// Its response code.
+        /// The broker's response code.
         code: i32,
-        /// Its reason.
+        /// The remark in the broker's response.
         remark: String,
     },
-    /// A server's answer makes no sense.
-    #[error("an answer to the Proxy cannot be read: {0}")]
+    /// A server's response could not be decoded.
+    #[error("the Proxy cannot decode a server's response: {0}")]
     MalformedResponse(String),
 }
 
@@ -78,7 +78,7 @@ impl Error {
         Error::MalformedResponse(reason.to_string())
     }
 
-    /// Whether somebody who knows has said that there is no such thing.
+    /// Returns whether a NameServer or broker has confirmed that the topic or group does not exist.
     pub(super) fn is_not_found(&self) -> bool {
         matches!(self, Error::NoRoute(_) | Error::NoGroup(_))
     }
@@ -87,12 +87,12 @@ impl Error {
         Status { code: self.code().into(), message: self.message().chars().take(REASON_CHARS_MAX).collect() }
     }
 
-    /// The same failure, with a message that starts with this text of Java's.
+    /// Returns an error with the same code whose message starts with `text`, the Java Proxy's wording.
     pub(super) fn with_prefix(&self, text: &str) -> Error {
         Error::Refused(self.code(), format!("{text}; {self}"))
     }
 
-    /// The text for a gRPC client.
+    /// Returns the message that a gRPC client receives.
     pub(super) fn message(&self) -> String {
         match self {
             Error::NoRoute(topic) => format!(
@@ -103,9 +103,12 @@ impl Error {
             Error::NoMaster(broker) => format!("{PROXY_EXCEPTION_PREFIX}cannot find broker {broker}; {self}"),
             Error::Busy(_) | Error::Call(_) if self.code() == Code::TooManyRequests => format!("flow limit; {self}"),
             Error::Broker { code: response::POLLING_FULL, .. } => format!("polling full; {self}"),
-            // Java's Proxy passes a broker's remark on.
+            // The Java Proxy forwards the broker's remark, so the remark comes first.
             Error::Broker { code, remark } if !remark.is_empty() => {
-                format!("{remark}; the broker answers {} ({code})", response_name(*code).unwrap_or("an unknown code"))
+                format!(
+                    "{remark}; the broker responded with {} ({code})",
+                    response_name(*code).unwrap_or("an unknown code")
+                )
             }
             _ => self.to_string(),
         }

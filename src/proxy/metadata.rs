@@ -1,4 +1,4 @@
-//! The settings of topics and groups, as their brokers have them.
+//! Topic and consumer group configuration, fetched from brokers and cached.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,49 +19,50 @@ use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigReque
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name::AUTO_CREATE;
 
-/// Queues on each broker of a topic that the Proxy creates, as of one that a remoting producer does.
+/// The number of queues per broker for a topic that the Proxy creates. A topic auto-created by a remoting producer gets
+/// the same number.
 pub(super) const NEW_TOPIC_QUEUES: i32 = 4;
 
-/// How often and at which pauses the NameServer is asked whether it has heard of a new topic.
+/// How many times, and at what interval, the NameServers are polled for the route of a newly created topic.
 const NEW_TOPIC_ROUTE_POLLS: (usize, Duration) = (200, Duration::from_millis(50));
 
 /// Java's default of `lite.sub.client.quota`.
 const DEFAULT_LITE_QUOTA: i32 = 2_000;
 
-/// What brokers have said.
+/// The cached message types of topics and configurations of consumer groups.
 #[derive(Default)]
 pub(super) struct MetadataCache {
     message_types: Cache<&'static [MessageType]>,
     groups: Cache<Arc<Group>>,
 }
 
-/// A consumer group.
+/// The configuration of a consumer group.
 pub(super) struct Group(pub(super) SubscriptionGroupConfig);
 
 impl Group {
-    /// Deliveries of a message before it is a dead letter.
+    /// Returns how many times a message is delivered before it goes to the dead-letter queue.
     pub(super) fn max_attempts(&self) -> i32 {
         self.0.retry_max_times.saturating_add(1).max(1)
     }
 
-    /// For how long a push consumer may keep a message that nobody renews.
+    /// Returns how long a push consumer may hold a message whose invisible time is not renewed.
     pub(super) fn consume_timeout_millis(&self) -> i64 {
         i64::from(self.0.consume_timeout_minute.max(1)) * 60_000
     }
 
-    /// The topic whose lite topics the group consumes, if it is such a group.
+    /// Returns the parent topic whose lite topics the group consumes, or `None` if it is not a lite group.
     pub(super) fn lite_parent(&self) -> Option<&str> {
         self.0.attributes.get("lite.bind.topic").map(String::as_str).filter(|topic| !topic.is_empty())
     }
 
-    /// Lite topics that one client may subscribe to.
+    /// Returns how many lite topics one client may subscribe to.
     pub(super) fn lite_quota(&self) -> i32 {
         let quota = self.0.attributes.get("lite.sub.client.quota");
         quota.map_or(DEFAULT_LITE_QUOTA, |quota| quota.parse().ok().filter(|quota| *quota >= 0).unwrap_or(i32::MAX))
     }
 }
 
-/// The types of messages that a topic takes, as known for less than `age`.
+/// Returns the message types that a topic accepts. A cached value is refreshed once it is `max_age` old.
 pub(super) async fn message_types(
     shared: &Shared,
     topic: &str,
@@ -75,7 +76,8 @@ pub(super) async fn message_types(
         .await
 }
 
-/// A group, as known for less than `age`; the brokers of `route` are asked, or all.
+/// Returns a consumer group's configuration. A cached value is refreshed once it is `max_age` old, from the brokers of
+/// `route`, or from any broker if there is no route.
 pub(super) async fn group(
     shared: &Shared,
     name: &str,
@@ -89,7 +91,7 @@ pub(super) async fn group(
         .await
 }
 
-/// Creates a topic on the brokers that let producers do so.
+/// Creates a topic on the brokers that allow automatic topic creation, and waits for its route.
 pub(super) async fn create_topic(shared: &Shared, topic: &str) -> Result<Arc<Route>, Error> {
     let missing = || Error::NoRoute(topic.to_owned());
     let header = CreateTopicRequest {
@@ -102,7 +104,8 @@ pub(super) async fn create_topic(shared: &Shared, topic: &str) -> Result<Arc<Rou
         ..CreateTopicRequest::default()
     };
     for master in shared.routes.topic(AUTO_CREATE).await.map_err(|_| missing())?.masters() {
-        // A NameServer that has just started knows less than the broker, whose settings must stay.
+        // Check with the broker first. A NameServer that has just started may not know an existing topic, whose
+        // configuration must not be overwritten.
         if let Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. }) =
             shared.brokers.request(&master, topic_config_request(topic)).await
         {
@@ -136,7 +139,7 @@ async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Resu
         Some("PRIORITY") => &[Priority],
         Some("LITE") => &[Lite],
         Some("MIXED") => &[Normal, Fifo, Delay, Transaction],
-        // Also for UNSPECIFIED, on which clients throw.
+        // This includes UNSPECIFIED, which would make clients throw.
         _ => &[Normal],
     })
 }
@@ -160,7 +163,8 @@ async fn load_group(shared: &Shared, name: &str, route: Option<&Route>) -> Resul
     Ok(Arc::new(Group(decode_body(response?)?)))
 }
 
-/// Joins a group and leaves it: a broker with `autoCreateSubscriptionGroup` has it then. Java's create it when they are asked for it.
+/// Joins and then leaves a group, which makes a broker with `autoCreateSubscriptionGroup` create it. Java brokers do
+/// not need this, because they create the group when its configuration is queried.
 async fn trigger_group_creation(shared: &Shared, masters: &[Master], group: &str) -> Result<(), Error> {
     let member =
         ConsumerData { group_name: group.to_owned(), consume_type: ConsumeType::ConsumePop, ..ConsumerData::default() };
@@ -175,10 +179,11 @@ async fn trigger_group_creation(shared: &Shared, masters: &[Master], group: &str
     request_any(shared, masters, &command(request::UNREGISTER_CLIENT, |ext| unregister.encode(ext))).await.map(drop)
 }
 
-/// The first success, else a broker's refusal, else why there is none.
+/// Tries the masters one by one, healthy ones first, and returns the first successful response. If all fail, returns
+/// the first error response from a broker, or else the last failure.
 async fn request_any(shared: &Shared, masters: &[Master], request: &Command) -> Result<Command, Error> {
     let (healthy, others): (Vec<_>, Vec<_>) = masters.iter().partition(|master| shared.brokers.is_healthy(master));
-    let mut failure = Error::Unreachable("the NameServers know no master to ask".to_owned());
+    let mut failure = Error::Unreachable("the NameServers know no master to query".to_owned());
     for (master, attempt) in healthy.into_iter().chain(others).zip(1..) {
         let timeout = if attempt < masters.len() { SHORT_TIMEOUT } else { RESPONSE_TIMEOUT };
         match shared.brokers.request_with_timeout(master, request.clone(), timeout).await {

@@ -1,4 +1,4 @@
-//! The Proxy's series. All of them are in the container's long-lived recorder.
+//! The Proxy's metrics. All of them are kept in the container's long-lived recorder.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -29,7 +29,7 @@ impl CallMetrics {
 pub struct ProxyMetrics(pub(super) Arc<Shared>);
 
 impl ProxyMetrics {
-    /// Sets the gauges to their current values; `is_local` if the process also has brokers.
+    /// Sets the gauges to their current values. `is_local` is true if this process also runs brokers.
     pub fn record(&self, is_local: bool) {
         let ProxyMetrics(shared) = self;
         let (recorder, sessions) = (&shared.metrics.recorder, shared.sessions.all());

@@ -1,21 +1,24 @@
-//! The Proxy: RocketMQ 5's gRPC clients on one side, remoting to the brokers of a whole cluster on the other.
+//! The Proxy. It serves RocketMQ 5 gRPC clients, and reaches the brokers of a whole cluster over the remoting protocol.
 //!
 //! ```text
-//! socket -> grpc (HTTP/2, calls and their byte accounts) -> service (what each call means) -> brokers --> any master,
-//!                                                             |    |                                      in this process
-//!                      routes, catalogue (cached answers) <---'    '--> session (a link for each client) -> without a socket
+//! socket --> grpc --> service --+--> brokers (pooled connections) ------+--> any master
+//!                               +--> session (per-client connections) --+    (without a socket if in this process)
+//!                               +--> routes, metadata (cached lookups)
 //! ```
 //!
-//! Older clients come through `remoting`, on a port of their own. Both ports take TLS and plaintext (`certificate`).
+//! `grpc` handles HTTP/2, calls and their memory accounting, and `service` implements each method. Remoting clients are
+//! served by `remoting` on a separate port. Both ports accept TLS and plaintext (see `certificate`).
 //!
 //! Invariants:
-//! - A restart loses nothing that a client needs. Settings come from the group, and receipts and transaction ids carry all that it takes to
-//!   end them, so any Proxy serves any call.
-//! - Sends, long polls and everything else reach a broker over different connections: an ack waits behind neither.
-//! - A message group or a lite topic keeps its queue while its broker is away (`placement`).
-//! - A message that was popped and cannot be handed to its consumer is given back.
+//! - A restart loses nothing that a client needs. Settings come from the consumer group, and receipt handles and
+//!   transaction ids carry everything needed to ack the message or end the transaction, so any Proxy can serve any
+//!   call.
+//! - Sends, long polls and all other requests reach a broker over separate connections, so an ack never waits behind a
+//!   send or a poll.
+//! - A message group or lite topic keeps its queue while its broker is absent (see `placement`).
+//! - A popped message that cannot be delivered to its consumer is made visible again.
 //!
-//! Must not know: whether a broker is in this process, or what is inside of one.
+//! This module must not depend on broker internals, or on whether a broker runs in this process.
 
 pub mod api;
 mod brokers;
@@ -52,22 +55,22 @@ pub use error::Error;
 pub use metrics::ProxyMetrics;
 pub use receipts::{Receipt, TransactionId};
 
-/// Returns the addresses of the container's NameServers, which the Proxy uses if it has none configured. It is called for
-/// each query, because the list can change at run time.
+/// Returns the addresses of the container's NameServers, which the Proxy uses if it has none configured. It is called
+/// for each query, because the list can change at run time.
 pub type NameServerAddresses = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// How long a Proxy that stops waits for the calls that it has.
+/// How long a shutdown waits for calls in progress.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running Proxy.
 pub struct Proxy {
     shared: Arc<Shared>,
-    /// Connections to brokers, which outlast those of clients.
+    /// The tasks of the connections to brokers. They are stopped after the client connections.
     outgoing_tasks: Tasks,
     remoting: Option<OpenPort>,
 }
 
-/// What all calls use.
+/// The state shared by all calls.
 struct Shared {
     options: config::Proxy,
     owner: Arc<str>,
@@ -87,10 +90,10 @@ struct Shared {
 }
 
 impl Proxy {
-    /// Opens the ports and serves; no NameServer and no broker has to be there yet.
+    /// Opens the ports and starts serving. NameServers and brokers do not have to be running yet.
     ///
     /// # Errors
-    /// When a port is taken, or the certificate cannot be read.
+    /// Fails if a port is in use or the certificate cannot be loaded.
     pub fn start(
         options: &config::Proxy,
         container_servers: NameServerAddresses,
@@ -136,19 +139,20 @@ impl Proxy {
         Ok(Proxy { shared, outgoing_tasks, remoting })
     }
 
-    /// Where gRPC is served.
+    /// Returns the address of the gRPC listener.
     #[must_use]
     pub fn grpc_address(&self) -> SocketAddr {
         self.shared.grpc_address
     }
 
-    /// Its part of `/metrics`.
+    /// Returns the source of the Proxy's gauges for `/metrics`.
     #[must_use]
     pub fn metrics(&self) -> ProxyMetrics {
         ProxyMetrics(Arc::clone(&self.shared))
     }
 
-    /// Takes no more calls, ends long polls and streams, and answers the rest. Consumers keep the messages that they have.
+    /// Stops accepting calls, ends long polls and streams, and completes the remaining calls. Consumers keep the
+    /// messages that they hold.
     pub async fn stop(self) {
         let serving = &self.shared.env.tasks;
         let _timed_out = tokio::time::timeout(SHUTDOWN_TIMEOUT, session::renew_before_shutdown(&self.shared)).await;
@@ -157,7 +161,9 @@ impl Proxy {
             listener.close().await;
         }
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, serving.ended()).await.is_err() {
-            tracing::warn!("the Proxy stops with calls that no broker has answered");
+            tracing::warn!(
+                "the Proxy is stopping while calls are still waiting for broker responses; those calls will fail"
+            );
         }
         self.outgoing_tasks.cancel();
     }
@@ -177,7 +183,7 @@ impl Shared {
     }
 }
 
-/// A panic ends one call; the tables stay usable for the others.
+/// Locks `mutex` and ignores poisoning. A panic fails only one call, so shared state must stay usable for the others.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,5 @@
-//! What clients keep in the Proxy's place, receipts and transaction ids, and what is done with a receipt.
+//! Receipt handles and transaction ids, which clients hold so that the Proxy needs no state for them, and the
+//! operations on a delivered message.
 
 use std::fmt;
 
@@ -14,26 +15,27 @@ use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset, millis};
 use crate::protocol::pop::Handle;
 use crate::protocol::topic_name::DLQ_PREFIX;
 
-/// The fields of a broker's handle.
+/// The number of fields in a broker's POP handle.
 const HANDLE_FIELDS: usize = 8;
 
-/// The tenth field of a receipt whose time a Proxy extends.
+/// The optional tenth field of a receipt handle. It marks a message whose invisible time a Proxy renews.
 const RENEWED_MARKER: &str = "r";
 
-/// The receipt handle of gRPC: the broker's handle and the record's place in the log, as Java's Proxy writes them.
+/// A gRPC receipt handle: the broker's POP handle and the record's commit log offset, in the Java Proxy's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt<'a> {
     pub(super) handle: Handle<'a>,
     pub(super) physical_offset: PhysicalOffset,
-    /// The time in the handle says nothing: only the broker knows whether the message is still hidden.
+    /// Whether a Proxy renews the invisible time. If so, the expiry in the handle is meaningless, and only the broker
+    /// knows whether the message is still invisible.
     pub(super) is_renewed: bool,
 }
 
 impl<'a> Receipt<'a> {
-    /// Reads what a client has sent back.
+    /// Parses a receipt handle that a client has sent back.
     ///
     /// # Errors
-    /// When it is no receipt.
+    /// Fails if `text` is not a valid receipt handle.
     pub fn parse(text: &'a str) -> Result<Receipt<'a>, Error> {
         let invalid = |reason: &dyn fmt::Display| {
             let error = Error::refused(Code::InvalidReceiptHandle, reason);
@@ -59,7 +61,8 @@ impl<'a> Receipt<'a> {
         require!(
             self.is_renewed || overdue_millis < 0,
             InvalidReceiptHandle,
-            "{PROXY_EXCEPTION_PREFIX}receipt handle is expired; it ended {overdue_millis} ms ago, and the message is delivered again"
+            "{PROXY_EXCEPTION_PREFIX}receipt handle is expired; it ended {overdue_millis} ms ago, and the message \
+             is delivered again"
         );
         Ok(())
     }
@@ -71,7 +74,7 @@ impl fmt::Display for Receipt<'_> {
     }
 }
 
-/// The transaction id of gRPC: where the half message is.
+/// A gRPC transaction id, which encodes the location of the half message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionId<'a> {
     pub(super) broker: &'a str,
@@ -80,15 +83,15 @@ pub struct TransactionId<'a> {
 }
 
 impl<'a> TransactionId<'a> {
-    /// Reads what a client has sent back.
+    /// Parses a transaction id that a client has sent back.
     ///
     /// # Errors
-    /// When it is no id that a Proxy of ours has made.
+    /// Fails if `text` is not an id created by an mqcontainer Proxy.
     pub fn parse(text: &'a str) -> Result<TransactionId<'a>, Error> {
         require!(
             !text.trim().is_empty(),
             InvalidTransactionId,
-            "transaction id cannot be empty; use that of the send or the check"
+            "transaction id cannot be empty; use the id from the send result or the transaction check"
         );
         let mut fields = text.rsplitn(3, ':');
         let mut read = || {
@@ -113,7 +116,7 @@ impl fmt::Display for TransactionId<'_> {
     }
 }
 
-/// A message that is hidden from the rest of its group.
+/// A popped message, which is invisible to the other consumers of its group.
 #[derive(Clone, Copy)]
 pub(super) struct Delivery<'a> {
     pub(super) group: &'a str,
@@ -122,18 +125,19 @@ pub(super) struct Delivery<'a> {
     pub(super) receipt: Receipt<'a>,
 }
 
-/// A change of the time for which it is.
+/// A change to the invisible time of a popped message.
 #[derive(Clone, Copy)]
 pub(super) struct VisibilityChange {
     pub(super) millis: i64,
-    /// The delivery does not count as an attempt.
+    /// If set, the delivery does not count as an attempt.
     pub(super) suspend: bool,
-    /// The Proxy's own, which must not undo what a consumer has done through another Proxy since.
+    /// Whether the Proxy makes the change on its own initiative. Such a change must not undo what the consumer has
+    /// since done through another Proxy.
     pub(super) is_by_proxy: bool,
 }
 
 impl VisibilityChange {
-    /// Of a message that no consumer has tried.
+    /// Makes a message visible immediately without counting an attempt, because no consumer has processed it.
     pub(super) const RELEASE: VisibilityChange = VisibilityChange { millis: 0, suspend: true, is_by_proxy: true };
 
     pub(super) fn renewal(millis: i64) -> VisibilityChange {
@@ -155,7 +159,7 @@ impl<'a> Delivery<'a> {
         self.request_broker(shared, command(request::ACK_MESSAGE, |ext| header.encode(ext))).await.map(drop)
     }
 
-    /// Returns the receipt that counts from now on.
+    /// Changes the message's invisible time, and returns the receipt that replaces the current one.
     pub(super) async fn change_visibility(
         &self,
         shared: &Shared,
@@ -179,7 +183,7 @@ impl<'a> Delivery<'a> {
         Ok(Receipt { handle: handle.changed(&changed), is_renewed: false, ..self.receipt })
     }
 
-    /// Copies the message to the group's dead letters, and only then acknowledges it.
+    /// Copies the message to the group's dead-letter queue, and only then acknowledges it.
     pub(super) async fn dead_letter(&self, shared: &Shared, message_id: &str) -> Result<(), Error> {
         require!(
             self.receipt.physical_offset.0 >= 0,
@@ -196,32 +200,35 @@ impl<'a> Delivery<'a> {
             unit_mode: false,
             max_reconsume_times: Some(0),
         };
-        // A group that reads its own dead letters would receive the copy next, and copy it again.
+        // Skip the copy if the group is consuming its own dead-letter queue. It would receive the copy next and copy it
+        // again.
         if self.topic.strip_prefix(DLQ_PREFIX) != Some(self.group) {
             let stored =
                 self.request_broker(shared, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await;
             stored.inspect_err(|error| {
                 tracing::warn!(
                     topic = self.topic, group = self.group, message_id, %error,
-                    "dead letter not stored; it is tried again at the next delivery, and an ordered queue waits until then"
+                    "dead letter not stored; it is tried again at the next delivery, and an ordered queue waits \
+                     until then"
                 );
             })?;
         }
         match self.acknowledge(shared).await {
-            // A client repeats this call after any error, and would make another dead letter each time.
+            // A client retries this call after any error, and each retry would create another dead letter.
             Err(Error::Refused(Code::InvalidReceiptHandle, _)) => Ok(()),
             outcome => outcome,
         }
     }
 
-    /// Whether its broker may be between two masters, of which the next one will know the message.
+    /// Returns whether the message's broker may be in a failover, after which the new master will know the message.
     fn may_be_failing_over(&self, shared: &Shared) -> bool {
         let Receipt { handle, is_renewed, .. } = self.receipt;
         let renewals = if is_renewed { millis(shared.options.renew_max) } else { 0 };
         shared.brokers.was_contacted(handle.broker_name) && shared.wall_now() < handle.visible_at().plus(renewals)
     }
 
-    /// Clients repeat a failed ack for ever unless the receipt is called invalid, so that is said when no repetition can help.
+    /// Sends `request` to the message's broker. Clients retry a failed ack forever unless the receipt is reported as
+    /// invalid, so errors that no retry can fix are reported as `InvalidReceiptHandle`.
     async fn request_broker(&self, shared: &Shared, request: Command) -> Result<Command, Error> {
         use response::{MESSAGE_ILLEGAL, NO_MESSAGE, TOPIC_NOT_EXIST};
         let error_prefix = match request.code {

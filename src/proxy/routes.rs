@@ -1,4 +1,4 @@
-//! Which brokers have a topic, as the NameServers say, and which queue a message goes to.
+//! Topic routes and master addresses from the NameServers, and round-robin queue selection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,46 +19,46 @@ use crate::protocol::ids::{BrokerId, QueueId};
 use crate::protocol::sys_flag::perm;
 use crate::remoting::Client;
 
-/// How long an answer is used.
+/// How long a cached lookup result is used before it is refreshed.
 pub(super) const CACHE_MAX_AGE: Duration = Duration::from_secs(5);
 
-/// The same for a while after a broker has failed, when another one may be taking its place.
+/// The shorter cache lifetime that applies for a while after a broker has failed, when a failover may be in progress.
 const MAX_AGE_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
-/// The NameServers and what they have said.
+/// The NameServer client, with its caches of routes and masters.
 pub(super) struct Routes {
-    /// The Proxy's own NameServers; without any, those at which the container registers.
+    /// The NameServers configured for the Proxy. If there are none, it uses those with which the container registers.
     configured_servers: Vec<String>,
     container_servers: NameServerAddresses,
-    /// The one that is asked first.
+    /// The index of the NameServer to query first.
     preferred: AtomicUsize,
     client: Client,
     clock: Arc<dyn Clock>,
     topics: Cache<Arc<Route>>,
     cluster: Cache<Arc<Masters>>,
-    /// A second of the steady clock.
+    /// The time until which `MAX_AGE_AFTER_FAILURE` applies, in seconds of the monotonic clock.
     fast_refresh_until: AtomicU64,
 }
 
-/// By broker name, each with its cluster.
+/// The cluster name and master of each broker name.
 type Masters = BTreeMap<Arc<str>, (String, Master)>;
 
-/// Where a topic is.
+/// The brokers and queues of a topic.
 pub(super) struct Route {
     pub(super) data: TopicRouteData,
-    /// The brokers that have a master, by name.
+    /// The brokers that have a master, sorted by name.
     pub(super) brokers: Vec<BrokerQueues>,
     round_robin: AtomicUsize,
 }
 
-/// The broker that serves a name.
+/// A broker name and the address of its current master.
 #[derive(Clone, Debug)]
 pub(super) struct Master {
     pub(super) name: Arc<str>,
     pub(super) address: Arc<str>,
 }
 
-/// One broker's queues of a topic; none of a kind that its permission forbids.
+/// One broker's queue counts for a topic. A count is 0 if the topic's permission forbids that kind of access.
 pub(super) struct BrokerQueues {
     pub(super) master: Master,
     pub(super) readable: u16,
@@ -84,17 +84,17 @@ impl Routes {
         }
     }
 
-    /// The route of a topic, at most a few seconds old while a NameServer answers.
+    /// Returns the route of a topic. It is at most a few seconds old as long as a NameServer responds.
     pub(super) async fn topic(&self, topic: &str) -> Result<Arc<Route>, Error> {
         self.topic_with_max_age(topic, self.max_age()).await
     }
 
-    /// The same, younger than `age`.
+    /// Returns the route of a topic, refreshing a cached route that is at least `max_age` old.
     pub(super) async fn topic_with_max_age(&self, topic: &str, max_age: Duration) -> Result<Arc<Route>, Error> {
         self.topics.get(topic, self.clock.monotonic(), max_age, || Box::pin(self.load_route(topic))).await
     }
 
-    /// All masters, those of the cluster `first` before the others.
+    /// Returns all masters, with those of `preferred_cluster` first.
     pub(super) async fn masters(&self, preferred_cluster: &str) -> Result<Vec<Master>, Error> {
         let cluster = self.cluster(Duration::ZERO).await?;
         let (preferred, others): (Vec<_>, Vec<_>) =
@@ -102,9 +102,11 @@ impl Routes {
         Ok(preferred.into_iter().chain(others).map(|(_, master)| master.clone()).collect())
     }
 
-    /// The master of a broker name.
+    /// Returns the master of a broker name.
     pub(super) async fn master(&self, name: &str) -> Result<Master, Error> {
-        // A name that is missing may be new. In doubt it is rather between two masters, and all its acks would ask.
+        // A name missing from the cache may be new, so try again with a forced refresh. After a recent failure the
+        // broker is more likely in a failover. The refresh is then not forced, because every ack for that broker would
+        // query the NameServers.
         let usual = self.max_age();
         for max_age in [usual, if usual == CACHE_MAX_AGE { Duration::ZERO } else { usual }] {
             if let Some((_, master)) = self.cluster(max_age).await?.get(name) {
@@ -115,16 +117,16 @@ impl Routes {
         Err(Error::NoMaster(name.to_owned()))
     }
 
-    /// A broker has failed: routes are asked for more often for a while.
+    /// Makes routes refresh more often for a while. This is called after a broker has failed.
     pub(super) fn refresh_sooner(&self) {
         self.fast_refresh_until.store((self.clock.monotonic() + CACHE_MAX_AGE).as_secs(), Relaxed);
     }
 
-    /// The answer of the first NameServer that gives one. One that does not know a topic or key may have just
-    /// started, so the others are asked too.
+    /// Sends a request to the NameServers in turn and returns the first response. A NameServer that does not know the
+    /// topic or key may have just started, so in that case the others are queried too.
     pub(super) async fn request_any(&self, command: Command) -> Result<Command, Error> {
         let servers = self.servers();
-        let (mut failure, mut not_found) = ("none is named".to_owned(), None);
+        let (mut failure, mut not_found) = ("none is configured".to_owned(), None);
         let first = self.preferred.load(Relaxed);
         for step in 0..servers.len() {
             let index = (first + step) % servers.len();
@@ -142,7 +144,7 @@ impl Routes {
                 Err(error) => failure = error.to_string(),
             }
         }
-        not_found.ok_or_else(|| Error::Unreachable(format!("no NameServer answers: {failure}")))
+        not_found.ok_or_else(|| Error::Unreachable(format!("no NameServer responds: {failure}")))
     }
 
     /// Sends a request to every NameServer, and returns the first failure.
@@ -185,12 +187,14 @@ impl Routes {
         if response.code == response::TOPIC_NOT_EXIST {
             return Err(Error::NoRoute(topic.to_owned()));
         }
-        // Turns begin anywhere, or a topic with few messages would have them all in its first queue.
+        // Start the round robin at an arbitrary position. Otherwise a low-traffic topic would get all its messages in
+        // the first queue.
         Ok(Arc::new(Route::new(decode_body(response)?, self.clock.monotonic().subsec_micros() as usize)))
     }
 }
 
-/// The NameServer to ask first from now on. Set when it is dropped, as a caller may give up on one that hangs.
+/// Stores the index of the NameServer to query first. It does so on drop, so that a hung NameServer is skipped next
+/// time even if the caller cancels the request.
 struct PreferredServerGuard<'a> {
     preferred: &'a AtomicUsize,
     index: usize,
@@ -234,7 +238,7 @@ impl Route {
         self.brokers.iter().filter(|queues| queues.readable > 0)
     }
 
-    /// The broker of that name if it can be read, else the next one that can.
+    /// Returns the named broker if it has readable queues, otherwise the next readable broker in round-robin order.
     pub(super) fn readable_master(&self, name: &str) -> Option<&Master> {
         let next = || self.readable().nth(self.round_robin.fetch_add(1, Relaxed).checked_rem(self.readable().count())?);
         self.readable().find(|queues| &*queues.master.name == name).or_else(next).map(|queues| &queues.master)
@@ -244,16 +248,18 @@ impl Route {
         self.brokers.iter().filter(|queues| queues.writable > 0)
     }
 
-    /// The next queue in turn, of a broker that is well if there is one.
+    /// Returns the next writable queue in round-robin order, preferring healthy brokers.
     pub(super) fn next_queue(&self, is_healthy: &dyn Fn(&Master) -> bool) -> Option<(&Master, QueueId)> {
         let round_robin = self.round_robin.fetch_add(1, Relaxed);
         self.queue(is_healthy, round_robin).or_else(|| self.queue(&|_| true, round_robin))
     }
 
     fn queue(&self, is_eligible: &dyn Fn(&Master) -> bool, round_robin: usize) -> Option<(&Master, QueueId)> {
-        let eligible = self.brokers.iter().filter(|share| is_eligible(&share.master));
-        let total: usize = eligible.clone().map(|share| usize::from(share.writable)).sum();
-        let mut queues = eligible.flat_map(|share| (0..share.writable).map(|id| (&share.master, QueueId(id.into()))));
+        let eligible = self.brokers.iter().filter(|broker_queues| is_eligible(&broker_queues.master));
+        let total: usize = eligible.clone().map(|broker_queues| usize::from(broker_queues.writable)).sum();
+        let mut queues = eligible.flat_map(|broker_queues| {
+            (0..broker_queues.writable).map(|id| (&broker_queues.master, QueueId(id.into())))
+        });
         queues.nth(round_robin.checked_rem(total)?)
     }
 }

@@ -1,4 +1,4 @@
-//! What the configuration wants of a group: who leads, who votes, who learns.
+//! Steps that move a group towards its configured leader, voters and learners.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +7,13 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Membership};
 use crate::raft::{Event, MemberChange, Progress, Raft};
 
-/// The one step from the present voters to those of `dLegerPeers`.
+/// Returns the single change that turns the current voters into those of `dLegerPeers`, or `None` if they match.
 ///
 /// # Errors
-/// What to tell the operator.
+/// Returns a message for the operator if more than one change is needed.
 pub(super) fn next_voter_change(membership: &Membership, config: &Dledger) -> Result<Option<MemberChange>, String> {
-    // Only the leader asks, and it votes: its own file may still have it as the learner that it began as.
+    // Only the leader calls this, and the leader is a voter even if its configuration still lists it as the learner
+    // that it started as.
     let wanted: BTreeSet<MemberId> = config.voters().chain([config.me]).map(MemberId).collect();
     let added: Vec<MemberId> = wanted.difference(&membership.voters).copied().collect();
     let removed: Vec<MemberId> = membership.voters.difference(&wanted).copied().collect();
@@ -31,7 +32,8 @@ pub(super) fn next_voter_change(membership: &Membership, config: &Dledger) -> Re
     }
 }
 
-/// One step towards the learners of the configuration: they neither vote nor count, so the leader takes it by itself.
+/// Returns the next change towards the configured learners. Learners neither vote nor count towards a quorum, so the
+/// leader applies such changes automatically.
 pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> Option<MemberChange> {
     let wanted: BTreeSet<MemberId> = config.learners.iter().copied().map(MemberId).collect();
     let added = wanted.difference(&membership.learners).find(|member| !membership.voters.contains(member));
@@ -39,20 +41,20 @@ pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> 
     added.map(|member| MemberChange::AddLearner(*member)).or(removed.map(|member| MemberChange::RemoveLearner(*member)))
 }
 
-/// The member that should lead instead of a leader whose disk is full: the one that has most, among those that could take messages. While there
-/// is none the leader stays, for consumers.
+/// Returns a leadership transfer for a leader whose disk is full: to the member with the longest log among those that
+/// can accept messages. If there is none, the leader stays, so that it can serve consumers.
 pub(super) fn transfer_for_disk_space(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
     let candidates =
         raft.progress().filter(|(member, progress)| is_ready(raft, now, min_matched, (*member, *progress)));
     candidates.max_by_key(|(_, progress)| progress.matched).map(|(to, _)| Event::Transfer { to })
 }
 
-/// Whether a member answers, has nearly all of the log, and room for more.
+/// Returns whether a member is responsive, has nearly the whole log, and has free disk space.
 fn is_ready(raft: &Raft, now: Moment, min_matched: PhysicalOffset, (member, progress): (MemberId, Progress)) -> bool {
     progress.matched >= min_matched && progress.has_disk_space && raft.check_transfer(now, member).is_ok()
 }
 
-/// The member that should lead instead of this leader: the first of `preferredLeaderId` that is ready for it.
+/// Returns a leadership transfer to the first ready member that `preferredLeaderId` ranks above this leader.
 pub(super) fn transfer_to_preferred(
     raft: &Raft,
     now: Moment,
@@ -124,11 +126,12 @@ mod tests {
         check(&[], &[3, 4], Some(MemberChange::AddLearner(MemberId(3))));
         check(&[3], &[3], None);
         check(&[3], &[], Some(MemberChange::RemoveLearner(MemberId(3))));
-        // It votes: it does not become a learner by itself.
+        // A voter is not turned into a learner automatically.
         check(&[], &[2], None);
     }
 
-    /// Member 0 leads since now, and the others answer: has all of the log, has room.
+    /// Builds a group in which member 0 has just become leader. `others` gives (is caught up, has disk space) for each
+    /// follower.
     fn leader(others: [(bool, bool); 2]) -> Raft {
         let (now, log) = (Moment(0), LogEnd { epoch: Term(0), end: PhysicalOffset(100) });
         let hard_state = HardState { membership: group(&[]), ..HardState::default() };

@@ -1,7 +1,8 @@
-//! The epochs of a broker's log and whether they are on disk (`epochFileCheckpoint`).
+//! The epochs of a broker's commit log, and whether they are saved in `epochFileCheckpoint`.
 //!
-//! Invariant: no byte of an epoch is appended before the epoch is on disk; after a crash nobody could say whose it is. A leader
-//! writes its epoch before it opens, a follower those of its leader before it asks for the first byte.
+//! Invariant: no byte of an epoch is appended before the epoch is on disk, because after a crash such bytes could not
+//! be attributed to a leader. A leader saves its epoch before it accepts writes. A follower saves its leader's epochs
+//! before it requests the first byte.
 
 use std::sync::Arc;
 
@@ -15,73 +16,76 @@ use crate::replication::epochs::{EpochSeed, Epochs};
 pub struct EpochLog {
     epochs: Arc<Epochs>,
     file: SaveTracker<Arc<Epochs>>,
-    /// Decides the numbers of epochs that begin in this life.
+    /// Seed for the numbers of the epochs that this broker incarnation starts.
     seed: EpochSeed,
 }
 
 impl EpochLog {
-    /// Epochs as the file has them, and what decides the numbers of later ones.
+    /// Creates the epoch log from the epochs in the file and a seed for numbering new ones.
     #[must_use]
     pub fn new(saved: Epochs, seed: EpochSeed) -> EpochLog {
         let saved = Arc::new(saved);
         EpochLog { epochs: Arc::clone(&saved), file: SaveTracker::new(saved), seed }
     }
 
-    /// The epochs.
+    /// Returns the current epochs, which may not be saved yet.
     #[must_use]
     pub fn epochs(&self) -> &Arc<Epochs> {
         &self.epochs
     }
 
-    /// The log will be a copy of one with these epochs; a Java leader names none. Its bytes may come when this is on disk.
+    /// Replaces the epochs with those of the leader; a Java leader sends none. The leader's bytes may be appended once
+    /// the epochs are saved.
     pub fn adopt(&mut self, epochs: Epochs) {
         self.epochs = Arc::new(epochs);
     }
 
-    /// From its end on the log is this broker's own: a new epoch begins. What stood behind the end was never here.
+    /// Starts a new epoch of this broker at `end`, the end of the log. Drops epochs that start beyond `end`, since
+    /// their bytes never arrived.
     pub fn begin_next_epoch(&mut self, end: PhysicalOffset) {
         Arc::make_mut(&mut self.epochs).truncate(end + 1);
         self.begin(Epoch { number: self.epochs.next_number(self.seed), start: end });
     }
 
-    /// The epoch of a term begins at the end of the log. What stood behind the end was never here.
+    /// Starts the epoch of a term at the end of the log. Drops epochs that start beyond the end, since their bytes
+    /// never arrived.
     pub fn begin(&mut self, epoch: Epoch) {
         let epochs = Arc::make_mut(&mut self.epochs);
         epochs.truncate(epoch.start + 1);
         epochs.begin(epoch);
     }
 
-    /// Whether bytes of this epoch belong here; 0 stands for a Java leader, who does not say.
+    /// Returns whether bytes of this epoch may be appended. Epoch 0 stands for a Java leader, which sends no epochs.
     #[must_use]
     pub fn accepts_epoch(&self, number: i32) -> bool {
         number == 0 || self.epochs.list().iter().any(|epoch| epoch.number == number)
     }
 
-    /// The log was cut back.
+    /// Drops the epochs that start at or after `end`, after the log was truncated there.
     pub fn truncate(&mut self, end: PhysicalOffset) {
         if self.epochs.newest().is_some_and(|newest| newest.start >= end) {
             Arc::make_mut(&mut self.epochs).truncate(end);
         }
     }
 
-    /// Whether the file holds the epochs as they are.
+    /// Returns whether the file holds the current epochs.
     #[must_use]
     pub fn is_saved(&self) -> bool {
         self.file.is_saved(&self.epochs)
     }
 
-    /// What to write now, if anything; one write at a time.
+    /// Returns the file content to write now, if any. Only one write is in progress at a time.
     pub fn take_unsaved(&mut self, now: Moment) -> Option<String> {
         self.file.begin_write(now, &self.epochs).then(|| self.epochs.to_file())
     }
 
-    /// When a write that failed is tried again.
+    /// Returns the time at which a failed write is retried.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         self.file.next_deadline()
     }
 
-    /// The write has ended.
+    /// Records the result of the write.
     pub fn on_write_finished(&mut self, now: Moment, ok: bool) {
         self.file.on_write_finished(now, ok);
     }

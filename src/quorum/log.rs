@@ -1,4 +1,4 @@
-//! The log with all that is known of it besides its bytes.
+//! Metadata of a replicated log: its epochs, follower progress and Raft member.
 
 use crate::config::Dledger;
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -9,43 +9,43 @@ use crate::replication::progress::Progress;
 use super::epoch_log::EpochLog;
 use super::member::{Effect, Member};
 
-/// What decisions depend on of the bytes themselves.
+/// The facts about the stored log on which decisions depend.
 #[derive(Clone, Copy, Debug)]
 pub struct LogExtent {
-    /// Where they end.
+    /// End offset of the written bytes.
     pub end: PhysicalOffset,
-    /// Up to where they are as safe as this copy promises.
+    /// Offset up to which the bytes are durable, as this replica's flush mode defines it.
     pub durable: PhysicalOffset,
-    /// Whether the disk takes more.
+    /// Whether the disk has space for more messages.
     pub has_disk_space: bool,
 }
 
-/// One copy of a log among others.
+/// The replication state of one replica of a log.
 #[derive(Debug, Default)]
 pub struct ReplicatedLog {
-    /// Who wrote which part of it.
+    /// The epochs, which record which leader wrote each part of the log.
     pub epoch_log: EpochLog,
-    /// What followers have of it.
+    /// Replication progress of the followers.
     pub progress: Progress,
-    /// The member of the group that decides who leads; `None` when something else decides that.
+    /// This replica's Raft member. `None` if the leader is not chosen by Raft.
     pub member: Option<Member>,
 }
 
 impl ReplicatedLog {
-    /// With these epochs, and no group.
+    /// Creates the state with the given epochs and no Raft member.
     #[must_use]
     pub fn new(epoch_log: EpochLog) -> ReplicatedLog {
         ReplicatedLog { epoch_log, ..ReplicatedLog::default() }
     }
 
-    /// Everything that follows happens then.
+    /// Sets the current time for the calls that follow.
     pub fn set_time(&mut self, now: Moment) {
         if let Some(member) = &mut self.member {
             member.set_time(now);
         }
     }
 
-    /// Something has happened to the member.
+    /// Passes an event to the Raft member, if there is one.
     pub fn handle_event(&mut self, extent: LogExtent, event: Event, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         if let Some(member) = &mut self.member {
@@ -53,7 +53,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// What time has brought, and what became of the way to the lead.
+    /// Runs the timers that are due and advances a promotion to leader that is in progress.
     pub fn tick(&mut self, extent: LogExtent, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         let is_saved = self.epoch_log.is_saved();
@@ -62,7 +62,8 @@ impl ReplicatedLog {
         }
     }
 
-    /// What the configuration wants: another leader, other learners. And what the disk wants, if it is full.
+    /// On a leader, adjusts the learners and transfers leadership as the configuration requires, or because the disk is
+    /// full.
     pub fn reconcile(&mut self, extent: LogExtent, config: &Dledger, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         if let Some(member) = &mut self.member {
@@ -70,14 +71,15 @@ impl ReplicatedLog {
         }
     }
 
-    /// The log takes entries of this copy from `end` on: the epoch of the term begins.
+    /// Starts the new term's epoch at `end`. Called when the log is ready for this replica's own entries.
     pub fn on_promoted(&mut self, end: PhysicalOffset) {
         if let Some(epoch) = self.member.as_mut().and_then(|member| member.on_promoted(end)) {
             self.epoch_log.begin(epoch);
         }
     }
 
-    /// The first entry of a term is in the log and ends there, or the reason why it is not: without it nothing can ever be committed here.
+    /// Reports the result of appending the term's marker (its first entry): the marker's end offset, or an error.
+    /// Without the marker this leader can never commit anything.
     pub fn on_marker_appended(
         &mut self,
         extent: LogExtent,
@@ -91,7 +93,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// The end of the log as an election compares it.
+    /// Returns the log's last epoch and end offset, which elections compare.
     fn log_end(&self, end: PhysicalOffset) -> LogEnd {
         let newest = PhysicalOffset(end.0 - 1);
         let epoch = if end.0 > 0 { self.epoch_log.epochs().number_at(newest).unwrap_or(0) } else { 0 };

@@ -1,4 +1,4 @@
-//! A member of a group whose log is byte for byte the same: the owner of the log around [`crate::raft`].
+//! A member of a Raft group with byte-identical logs. Connects [`crate::raft`] to the owner of the log.
 
 use std::sync::Arc;
 
@@ -11,104 +11,107 @@ use crate::raft::{self, Event, HardState, MemberChange, Raft, Role, SuspectedLog
 use super::desired_membership;
 use super::log::LogExtent;
 
-/// So often a leader looks at what its configuration wants.
+/// Interval at which a leader compares the group with its configuration.
 const RECONCILE_MILLIS: i64 = 1_000;
 
-/// A member with no more bytes to fetch may become leader for its `preferredLeaderId`: a few tenths of a second of a busy link.
+/// Maximum lag of a member to which leadership may be transferred, for example for `preferredLeaderId`. A busy link
+/// carries this much in a few tenths of a second.
 const TRANSFER_LAG_BYTES_MAX: i64 = 16 << 20;
 
-/// What the owner of a log does next, in this order.
+/// An action for the owner of the log. Effects must be carried out in order.
 #[derive(Debug)]
 pub enum Effect {
-    /// Write that to disk; [`Event::Saved`] or [`Event::SaveFailed`] says what became of it.
+    /// Write the hard state to disk, then report [`Event::Saved`] or [`Event::SaveFailed`].
     Save {
-        /// All of it.
+        /// The complete state to write.
         hard_state: HardState,
     },
-    /// Say something to another member; it may be lost.
+    /// Send a message to another member; it may be lost.
     Send {
-        /// To whom.
+        /// The recipient.
         to: MemberId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// The group has everything below.
+    /// The log is committed below `end`.
     Commit {
-        /// The end.
+        /// The new commit offset.
         end: PhysicalOffset,
     },
-    /// The log takes no entries of this copy any more, and whoever waits for one is told.
+    /// Stop appending this replica's own entries, and notify the requests that are waiting for a commit.
     StepsDown {
-        /// The term that is over for it.
+        /// The term in which this member was elected.
         term: Term,
-        /// Whether it has led in it, or was on the way.
+        /// True if the member was serving as leader, false if it was still being promoted.
         has_led: bool,
     },
-    /// It was elected: when the number of every entry is known, the log takes those of this copy; [`super::ReplicatedLog::on_promoted`] follows.
+    /// This member was elected. Once every entry in the log has been assigned its number (a message's queue offset),
+    /// the owner opens the log for its own entries and calls [`super::ReplicatedLog::on_promoted`].
     Elected {
         /// The term.
         term: Term,
     },
-    /// The log follows that member, or waits for one.
+    /// Replicate from `leader`, or wait until a leader is known.
     Follows {
         /// The term.
         term: Term,
-        /// Its leader, if known.
+        /// The leader of the term, if known.
         leader: Option<MemberId>,
     },
-    /// Append this as the first entry of the term; [`super::ReplicatedLog::on_marker_appended`] follows.
+    /// Append a marker as the first entry of the term, then call [`super::ReplicatedLog::on_marker_appended`].
     Mark {
         /// The term.
         term: Term,
-        /// For people who look into the log.
+        /// Human-readable content of the marker.
         text: String,
     },
-    /// It leads.
+    /// This member is now serving as leader.
     Leads {
         /// The term.
         term: Term,
     },
     /// The members of the group have changed.
     Members {
-        /// Those of now.
+        /// The new membership.
         membership: Membership,
     },
-    /// This copy cannot go on.
+    /// This replica has failed and cannot continue.
     Fail {
-        /// Why.
+        /// The cause of the failure.
         reason: String,
     },
 }
 
-/// What the container is told of a member.
+/// The status of a member, as reported to the container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// Its role.
+    /// The member's role.
     pub role: Role,
-    /// Its term.
+    /// The member's current term.
     pub term: Term,
-    /// The leader of that term, as far as known; itself included.
+    /// The leader of that term, if known. It may be this member.
     pub leader: Option<MemberId>,
-    /// What is committed, as of the last change of anything else.
+    /// The commit offset. Published copies are refreshed only when another field changes.
     pub committed: PhysicalOffset,
-    /// Elections it has won in this life.
+    /// Number of elections won since the member started.
     pub elections: u64,
-    /// Its group has no leader before all voters are back: some of those that are here may lack committed messages.
+    /// Whether the group can elect no leader until all voters are back, because some of the available voters may lack
+    /// committed messages.
     pub needs_all_voters: bool,
 }
 
-/// How far a member is with what Raft has told it last.
+/// A member's progress in taking on the role that Raft last assigned to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// It follows, or waits for somebody to follow.
+    /// Following a leader, or waiting for one.
     Following { term: Term, leader: Option<MemberId> },
-    /// It was elected; the numbers of some records are not known.
+    /// Elected, but some records have not been assigned their queue offsets yet.
     Promoting { term: Term },
-    /// Its epoch begins there, and is not on disk.
+    /// The new epoch starts at `start` and is not on disk yet.
     Opening { term: Term, start: PhysicalOffset },
-    /// The marker is on its way into the log.
+    /// The term's marker is being appended.
     Marking { term: Term, start: PhysicalOffset },
-    /// It leads.
+    /// Serving as leader.
     Leading { term: Term },
 }
 
@@ -124,7 +127,7 @@ impl Stage {
     }
 }
 
-/// A broker's part in its group.
+/// A broker's or Controller's participation in its Raft group.
 #[derive(Debug)]
 pub struct Member {
     raft: Raft,
@@ -132,23 +135,23 @@ pub struct Member {
     group: Arc<str>,
     now: Moment,
     stage: Stage,
-    /// What Raft was last told to be safe in the own log.
+    /// The durable offset that was last reported to Raft.
     durable: PhysicalOffset,
     elections: u64,
-    /// What Raft was last told of the disk.
+    /// The disk space state that was last reported to Raft.
     has_disk_space: bool,
-    /// Damage has taken messages from its log, which others may have.
+    /// Whether corruption has removed messages from this log that other members may still have.
     has_missing_messages: bool,
-    /// When the leader looks next at what its configuration and its disk want: who is to lead, who is to learn.
+    /// When the leader next checks whether its configuration or a full disk calls for another leader or other learners.
     reconcile_at: Moment,
-    /// Its log begins anew at the next start, and this life ends.
+    /// Whether the member is shutting down in order to discard its log at the next start.
     is_discarding_log: bool,
-    /// As in [`RaftStatus`]; said once for each time without a leader.
+    /// See [`RaftStatus`]. Also limits the warning to one per leaderless period.
     needs_all_voters: bool,
 }
 
 impl Member {
-    /// A member that begins to take part.
+    /// Creates a member that starts as a follower without a leader.
     #[must_use]
     pub fn new(raft: Raft, me: MemberId, group: &str, now: Moment) -> Member {
         let stage = Stage::Following { term: raft.term(), leader: None };
@@ -169,24 +172,25 @@ impl Member {
         }
     }
 
-    /// Its log lacks messages: another one is to lead, as if its disk were full.
+    /// Sets whether the log lacks messages. If it does, the member gives up leadership as if its disk were full.
     #[must_use]
     pub fn with_missing_messages(self, has_missing_messages: bool) -> Member {
         Member { has_missing_messages, ..self }
     }
 
-    /// An entry was wanted that is damaged here: another one is to lead from now on.
+    /// Records that a requested entry is corrupt in this replica. From now on the member gives up leadership when it
+    /// can.
     pub fn mark_message_missing(&mut self) {
         self.has_missing_messages = true;
     }
 
-    /// Whether the next leader has entries that this copy lacks, and is to begin with them.
+    /// Returns whether this replica lacks messages that another voter may have and could serve as the next leader.
     #[must_use]
     pub fn peers_may_have_missing_messages(&self) -> bool {
         self.has_missing_messages && self.raft.membership().voters.iter().any(|voter| *voter != self.me)
     }
 
-    /// Tells the operator why nobody is elected.
+    /// Logs a warning if no leader can be elected until all voters are back.
     fn warn_if_all_voters_needed(&mut self) {
         if self.raft.leader().is_some() {
             self.needs_all_voters = false;
@@ -194,19 +198,20 @@ impl Member {
             self.needs_all_voters = true;
             tracing::warn!(
                 group = %self.group, member = %self.me,
-                "no leader yet: a majority is here, but a member of it may lack committed messages; start the others too"
+                "no leader yet: a majority is running, but one of its members may lack committed messages; start \
+                 the other members too"
             );
         }
     }
 
-    /// Everything that follows happens then.
+    /// Sets the current time for the calls that follow.
     pub(super) fn set_time(&mut self, now: Moment) {
         self.now = now;
     }
 
     pub(super) fn handle_event(&mut self, end: LogEnd, event: Event, effects: &mut Vec<Effect>) {
         if let Event::DiskFailed { reason } = &event {
-            tracing::info!(group = %self.group, member = %self.me, reason, "takes no part in its group any more");
+            tracing::info!(group = %self.group, member = %self.me, reason, "the member no longer participates in its group");
         }
         let mut actions = Vec::new();
         self.raft.handle(self.now, event, end, &mut actions);
@@ -222,8 +227,8 @@ impl Member {
             && !std::mem::replace(&mut self.is_discarding_log, true);
         self.apply_actions(actions, effects);
         if is_discarding_log {
-            let reason =
-                "its group has deleted what this log needs next: the broker starts again, and copies what there is";
+            let reason = "the group has deleted the data that this log needs next: the broker restarts and replicates the \
+                 leader's remaining log";
             return effects.push(Effect::Fail { reason: reason.to_owned() });
         }
         if let Stage::Opening { term, start } = self.stage
@@ -260,14 +265,15 @@ impl Member {
         }
     }
 
-    /// Also from a promotion that was not finished: the log takes a leader's bytes again.
+    /// Emits `StepsDown` if the member is the leader or is being promoted, so that the log accepts replicated bytes
+    /// again.
     fn step_down(&self, effects: &mut Vec<Effect>) {
         if !matches!(self.stage, Stage::Following { .. }) {
             effects.push(Effect::StepsDown { term: self.stage.term(), has_led: self.is_leader() });
         }
     }
 
-    /// The epoch that begins there, if it was elected.
+    /// Returns the new epoch, which starts at `end`, if the member is being promoted.
     pub(super) fn on_promoted(&mut self, end: PhysicalOffset) -> Option<Epoch> {
         let Stage::Promoting { term } = self.stage else { return None };
         self.stage = Stage::Opening { term, start: end };
@@ -308,7 +314,7 @@ impl Member {
         }
     }
 
-    /// A leader that has just found no room looks for another one at once.
+    /// Reports a change in disk space to Raft. A leader that has just run out of space looks for a successor at once.
     fn report_disk_space(&mut self, end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
         let has_disk_space = has_disk_space && !self.has_missing_messages;
         if self.has_disk_space != has_disk_space {
@@ -333,15 +339,15 @@ impl Member {
         });
         if let Some(event) = desired {
             let has_disk_space = self.has_disk_space;
-            tracing::info!(group = %self.group, member = %self.me, ?event, has_disk_space, "as the configuration and the disk want");
+            tracing::info!(group = %self.group, member = %self.me, ?event, has_disk_space, "changing the leader or the learners because of the configuration or a full disk");
             self.handle_event(end, event, effects);
         }
     }
 
-    /// The next step to the voters of a configuration, if this member leads and they are others.
+    /// Returns the next change towards the configured voters, if this member is the leader and the voters differ.
     ///
     /// # Errors
-    /// What to tell the operator.
+    /// Returns a message for the operator if the change is not possible.
     pub fn next_voter_change(&self, config: &Dledger) -> Result<Option<MemberChange>, String> {
         if !self.is_leader() {
             return Ok(None);
@@ -353,74 +359,74 @@ impl Member {
         Ok(change)
     }
 
-    /// When Raft has something to do by itself.
+    /// Returns the time at which the next timer is due.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
         let reconcile_at = if self.is_leader() { self.reconcile_at } else { Moment(i64::MAX) };
         self.raft.next_deadline().min(reconcile_at)
     }
 
-    /// Its number.
+    /// Returns this member's id.
     #[must_use]
     pub fn me(&self) -> MemberId {
         self.me
     }
 
-    /// `dLegerGroup`.
+    /// Returns the group name (`dLegerGroup`).
     #[must_use]
     pub fn group(&self) -> &Arc<str> {
         &self.group
     }
 
-    /// The protocol's state.
+    /// Returns the Raft state.
     #[must_use]
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// The term it acts in.
+    /// Returns the term in which the member is acting.
     #[must_use]
     pub fn term(&self) -> Term {
         self.stage.term()
     }
 
-    /// Whether messages are its to number: its marker is in the log.
+    /// Returns whether the member is serving as leader, which it does once its term's marker is in the log.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         matches!(self.stage, Stage::Leading { .. })
     }
 
-    /// Whether it leads and is sure that nobody else does.
+    /// Returns whether the member is the leader and is certain to be the only one.
     #[must_use]
     pub fn has_leader_lease(&self) -> bool {
         self.is_leader() && self.raft.may_accept_writes(self.now)
     }
 
-    /// Whether followers may have its log: its epoch is on disk.
+    /// Returns whether followers may replicate from this member, which they may once its epoch is on disk.
     #[must_use]
     pub fn accepts_followers(&self) -> bool {
         matches!(self.stage, Stage::Marking { .. } | Stage::Leading { .. })
     }
 
-    /// Whether the log is to take messages as soon as it can.
+    /// Returns whether the member was elected and is waiting for the log to become ready for its writes.
     #[must_use]
     pub fn is_promoting(&self) -> bool {
         matches!(self.stage, Stage::Promoting { .. })
     }
 
-    /// Whether it follows somebody, or waits for somebody to follow.
+    /// Returns whether the member is following a leader or waiting for one.
     #[must_use]
     pub fn is_follower(&self) -> bool {
         matches!(self.stage, Stage::Following { .. })
     }
 
-    /// Whether what a link of this term brings belongs into the log.
+    /// Returns whether data from a replication link of this term may be appended to the log.
     #[must_use]
     pub fn is_following_in(&self, link_term: Term) -> bool {
         matches!(self.stage, Stage::Following { term, leader: Some(_) } if term == link_term)
     }
 
-    /// What the container is told.
+    /// Returns the status that is reported to the container.
     #[must_use]
     pub fn raft_status(&self) -> RaftStatus {
         RaftStatus {

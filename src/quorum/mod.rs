@@ -1,19 +1,23 @@
-//! A replicated log as a thing of its own: who may write to it, whose bytes are in it, and what the others have of it. Pure.
+//! State of a replicated log: which replica may write, which leader wrote each part, and how far the followers are.
+//! This module does no I/O.
 //!
 //! ```text
-//! ReplicatedLog = epochs (who wrote which part) + progress (what followers have) + member (Raft, when a group decides who leads)
+//! ReplicatedLog = epochs (the writer of each part) + progress (follower offsets) + member (Raft, if it elects the leader)
 //!
 //! raft::Action --.
-//! time, disk ----+--> Member --> Effect --> whoever owns the log: a broker or a Controller
-//!                       ^------- led, marked, heard: what became of it
+//! time, disk ----+--> Member --> Effect --> the owner of the log: a broker or a Controller
+//!                       ^------- results: on_promoted, on_marker_appended, handle_event
 //!
-//! elected: Elected --every entry is known--> led --epoch on disk--> Mark --marker in the log--> marked --> Leads
-//! another one leads: StepsDown --> Follows
+//! elected:  Elected --> on_promoted --epoch on disk--> Mark --> on_marker_appended --> Leads
+//! deposed:  StepsDown --> Follows
 //! ```
 //!
-//! Invariants: the epoch a leader writes has the number of its term and is on disk before its first byte; nobody leads before the first entry of the term
-//! is in the log; an owner hears of `StepsDown` before anything else of the next term.
-//! Must not know: messages, topics, requests, sockets; the bytes of the log are the store's.
+//! Invariants:
+//! - A leader's epoch has the number of its term, and is on disk before the epoch's first byte.
+//! - A member serves as leader only after the term's first entry (the marker) is in the log.
+//! - The owner receives `StepsDown` before any other effect of the next term.
+//!
+//! This module must not depend on messages, topics, requests or sockets. The store owns the bytes of the log.
 
 mod desired_membership;
 pub mod epoch_log;

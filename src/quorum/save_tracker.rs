@@ -1,11 +1,11 @@
-//! What a small file holds, beside a value that changes: one write at a time, and another after one that has failed.
+//! Tracking of whether a changing value is saved in its file. Allows one write at a time and retries failed writes.
 
 use crate::protocol::ids::Moment;
 
-/// A write that failed is tried again after this long.
+/// Delay before a failed write is retried.
 const RETRY_MILLIS: i64 = 1_000;
 
-/// The file of a value.
+/// The save state of one value.
 #[derive(Clone, Debug, Default)]
 pub struct SaveTracker<T> {
     saved: T,
@@ -14,17 +14,18 @@ pub struct SaveTracker<T> {
 }
 
 impl<T: Clone + PartialEq> SaveTracker<T> {
-    /// Of a file that holds this.
+    /// Creates a tracker for a file that currently holds `saved`.
     pub fn new(saved: T) -> SaveTracker<T> {
         SaveTracker { saved, writing: None, retry_at: None }
     }
 
-    /// Whether the file holds it.
+    /// Returns whether the file holds `value`.
     pub fn is_saved(&self, value: &T) -> bool {
         self.saved == *value
     }
 
-    /// Whether it is to be written now; [`SaveTracker::on_write_finished`] follows.
+    /// Returns whether `value` should be written now. If so, the caller writes it and calls
+    /// [`SaveTracker::on_write_finished`].
     pub fn begin_write(&mut self, now: Moment, value: &T) -> bool {
         let should_write = self.writing.is_none() && !self.is_saved(value) && self.retry_at.is_none_or(|at| at <= now);
         if should_write {
@@ -33,7 +34,7 @@ impl<T: Clone + PartialEq> SaveTracker<T> {
         should_write
     }
 
-    /// The write has ended.
+    /// Records the result of the write.
     pub fn on_write_finished(&mut self, now: Moment, ok: bool) {
         if let Some(written) = self.writing.take().filter(|_| ok) {
             self.saved = written;
@@ -41,7 +42,7 @@ impl<T: Clone + PartialEq> SaveTracker<T> {
         self.retry_at = (!ok).then(|| now.plus(RETRY_MILLIS));
     }
 
-    /// When a write that failed is tried again.
+    /// Returns the time at which a failed write is retried.
     pub fn next_deadline(&self) -> Option<Moment> {
         self.retry_at
     }

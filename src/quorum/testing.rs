@@ -1,4 +1,4 @@
-//! A member that leads its group, for tests: every step that its owner takes.
+//! Test helpers that take a member through every step to becoming leader.
 
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Membership, Message, Term};
@@ -8,12 +8,12 @@ use crate::replication::epochs::{EpochSeed, Epochs};
 use super::epoch_log::EpochLog;
 use super::{Effect, LogExtent, Member, ReplicatedLog};
 
-/// The log of the only member of a group, and what it was told to do until it led.
+/// Returns the log of a group's only voter after it has become leader, and the names of the effects that it emitted.
 pub(crate) fn single_voter_leader(now: Moment) -> (ReplicatedLog, Vec<String>) {
     elected_leader(now, 1)
 }
 
-/// The same among so many voters, who elect it and say nothing more.
+/// Like `single_voter_leader`, but in a group of `voters` members. The others grant their votes and then stay silent.
 pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<String>) {
     let me = MemberId(0);
     let hard_state = HardState { membership: Membership::initial((0..voters).map(MemberId)), ..HardState::default() };
@@ -50,7 +50,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
                 _ => {}
             }
         }
-        // The write of the epochs ends between two turns.
+        // The write of the epoch file finishes between two turns.
         log.epoch_log.on_write_finished(now, true);
     }
     (log, effect_names)

@@ -1,11 +1,12 @@
-//! What is committed.
+//! Calculation of the commit offset.
 
 use std::collections::BTreeMap;
 
 use super::{LogEnd, MemberId, Membership, Raft};
 use crate::protocol::ids::PhysicalOffset;
 
-/// What a majority of the voters holds, the leader's own durable end counted as one of them. Learners and strangers do not count.
+/// Returns the offset that a majority of the voters has reached, using `durable` for the leader itself. Learners and
+/// non-members do not count.
 pub(super) fn majority_matched(
     membership: &Membership,
     me: MemberId,
@@ -16,10 +17,12 @@ pub(super) fn majority_matched(
     membership.quorum_value(end).unwrap_or_default()
 }
 
-/// The commit offset after a majority holds everything below `held`; `marker` is the end of the first record of the leader's term.
+/// Returns the commit offset, given that a majority holds everything below `replicated`. `marker_end` is the end of the
+/// first record of the leader's term.
 ///
-/// Bytes of older terms are committed only together with the marker (Raft 5.4.2, figure 8): a majority may hold them and a later leader may
-/// still cut them. An end exactly at the epoch's start would be one of those (KAFKA-12619).
+/// Bytes of older terms are committed only together with the marker (Raft 5.4.2, figure 8), because a later leader may
+/// truncate them even if a majority holds them. An offset exactly at the epoch's start covers only such bytes
+/// (KAFKA-12619).
 pub(super) fn advance_commit(
     committed: PhysicalOffset,
     replicated: PhysicalOffset,
@@ -33,7 +36,7 @@ pub(super) fn advance_commit(
 }
 
 impl Raft {
-    /// Everything below `end` is committed.
+    /// Raises the commit offset to `end`.
     pub(super) fn commit(&mut self, end: PhysicalOffset) {
         self.committed = self.committed.max(end);
     }

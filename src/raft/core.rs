@@ -1,4 +1,4 @@
-//! One member: its state, the way of an event through it, and what every event ends with.
+//! State of one Raft member, event dispatch, and the emission of actions after each event.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,16 @@ use super::rng::SplitMix64;
 use super::{Action, Event, HardState, LogEnd, MemberId, Membership, Message, Options, Role, SuspectedLogLoss, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// Promises that wait for the disk; a group has fewer members.
+/// Maximum number of messages waiting for the hard state to be saved. A group has fewer members than this.
 const DEFERRED_MAX: usize = 64;
 
-/// So many of the longest election times a member without a log waits for all voters before a majority is enough.
+/// How long a member with an empty log waits for all voters before a majority is enough, in maximum election timeouts.
 const BOOTSTRAP_ELECTION_TIMEOUTS: i64 = 5;
 
-/// Terms above are nobody's: they are left for ever, and `Term::next` has room.
+/// Highest term that is accepted from a peer. The limit keeps `Term::next` from overflowing.
 const TERM_MAX: Term = Term(i32::MAX - 1);
 
-/// What a role has of its own.
+/// Role-specific state.
 #[derive(Debug)]
 pub(super) enum State {
     Follower,
@@ -27,7 +27,7 @@ pub(super) enum State {
     Leader(LeaderState),
 }
 
-/// What the caller was last told, so that it is told once.
+/// The role that was last reported to the caller, so that each change is reported once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReportedRole {
     Nothing,
@@ -35,49 +35,52 @@ enum ReportedRole {
     Leader(Term),
 }
 
-/// One member of one group. The caller hands in every event with the time and the end of its log, and carries out the actions in order.
+/// One member of a Raft group. The caller passes in each event with the current time and the end of its log, and
+/// carries out the resulting actions in order.
 #[derive(Debug)]
 pub struct Raft {
     pub(super) options: Options,
     pub(super) me: MemberId,
-    /// As it shall be on disk: what it obeys.
+    /// The current hard state, which the member obeys even before it is saved.
     pub(super) hard_state: HardState,
-    /// As it is on disk: what it may promise, and whose membership counts.
+    /// The hard state on disk. It limits what the member may promise, and its membership is the one in effect.
     pub(super) saved: HardState,
     saving: Option<HardState>,
     save_retry_at: Option<Moment>,
     pub(super) state: State,
     /// The leader of the term, as far as known.
     pub(super) leader: Option<MemberId>,
-    /// When a leader was last heard; a life that is not the first begins as if it had just heard one, since it does not know what it promised.
+    /// When a leader was last heard from. After a restart this is the start time, because the member may have promised
+    /// a leader not to vote just before.
     pub(super) last_leader_contact: Option<Moment>,
-    /// When it stands.
+    /// When the election timer expires.
     pub(super) election_at: Moment,
-    /// How much longer than usual it waits for votes, until there is a leader again.
+    /// Extra time that a candidate waits for votes. Reset when there is a leader again.
     pub(super) vote_extension_millis: i64,
-    /// Until then it stands with a log or with the consent of all voters: one of them may bring the log of a master into a new group.
+    /// Until this time, a member with an empty log becomes a candidate only if all voters agree, because one of them
+    /// may be bringing a former master's log into a new group.
     pub(super) bootstrap_until: Moment,
     pub(super) committed: PhysicalOffset,
-    /// Up to where the own log is that of this term's leader.
+    /// Offset up to which the local log is known to match that of this term's leader.
     pub(super) verified_end: PhysicalOffset,
-    /// What this term's leader has said is committed.
+    /// The commit offset that this term's leader has reported.
     pub(super) leader_committed: PhysicalOffset,
     pub(super) recovery: LogLossRecovery,
     pub(super) broken: bool,
-    /// The disk has room for messages.
+    /// Whether the disk has space for messages.
     pub(super) has_disk_space: bool,
     pub(super) rng: SplitMix64,
     reported_role: ReportedRole,
     reported_committed: PhysicalOffset,
-    /// Promises that go out as soon as what they rest on is on disk.
+    /// Messages that are sent once the hard state on which they depend is on disk.
     deferred: Vec<(MemberId, Message)>,
     outbox: Vec<(MemberId, Message)>,
     members_changed: bool,
 }
 
 impl Raft {
-    /// A new life of `me`, with what was on disk. `committed` is what it is sure of, at most the end of its log; 0 is safe. `seed` should differ from
-    /// member to member and from life to life.
+    /// Creates member `me` from the hard state on disk. `committed` is an offset known to be committed, at most the end
+    /// of the log; 0 is always safe. `seed` should differ between members and between restarts.
     #[must_use]
     pub fn new(
         options: Options,
@@ -89,7 +92,7 @@ impl Raft {
     ) -> Raft {
         let mut rng = SplitMix64(seed);
         let is_sole_voter = hard_state.membership.voters.iter().eq([&me]);
-        // Whoever was in no term yet has promised nobody anything: a new group need not wait.
+        // A member that was never in a term has made no promises, so a new group need not wait for an election timeout.
         let is_new = hard_state.term == Term(0);
         let wait = match is_new {
             true => rng.between(0, options.heartbeat_millis),
@@ -109,7 +112,7 @@ impl Raft {
             state: State::Follower,
             leader: None,
             last_leader_contact: (!is_new).then_some(now),
-            // There is nobody it could have promised anything.
+            // A sole voter cannot have made a promise to another leader.
             election_at: if is_sole_voter { now } else { now.plus(wait) },
             vote_extension_millis: 0,
             bootstrap_until,
@@ -128,7 +131,7 @@ impl Raft {
         }
     }
 
-    /// Something has happened. `log` is the written end of the own log now, with the epoch of its last byte.
+    /// Handles an event. `log` is the current written end of the local log, with the epoch of its last byte.
     pub fn handle(&mut self, now: Moment, event: Event, log: LogEnd, actions: &mut Vec<Action>) {
         self.adopt_log_term(now, log);
         match event {
@@ -153,7 +156,7 @@ impl Raft {
         self.emit_actions(now, log, actions);
     }
 
-    /// What time has brought. Due at [`Raft::next_deadline`], harmless before.
+    /// Runs the timers that are due. Call it at [`Raft::next_deadline`]; earlier calls are harmless.
     pub fn tick(&mut self, now: Moment, log: LogEnd, actions: &mut Vec<Action>) {
         self.adopt_log_term(now, log);
         if self.save_retry_at.is_some_and(|at| at <= now) {
@@ -168,7 +171,7 @@ impl Raft {
         self.emit_actions(now, log, actions);
     }
 
-    /// When [`Raft::tick`] has something to do.
+    /// Returns the time at which [`Raft::tick`] must next be called.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
         let never = Moment(i64::MAX);
@@ -183,7 +186,7 @@ impl Raft {
         own.min(save_retry)
     }
 
-    /// Its role.
+    /// Returns the member's role.
     #[must_use]
     pub fn role(&self) -> Role {
         match self.state {
@@ -194,13 +197,13 @@ impl Raft {
         }
     }
 
-    /// The newest term it has heard of; perhaps not on disk yet.
+    /// Returns the newest term that the member has seen. It may not be on disk yet.
     #[must_use]
     pub fn term(&self) -> Term {
         self.hard_state.term
     }
 
-    /// The leader of that term, itself included, as far as known.
+    /// Returns the leader of the current term, if known. It may be this member.
     #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
         match self.state {
@@ -215,31 +218,32 @@ impl Raft {
         self.committed
     }
 
-    /// What this term's leader has said is committed; a follower may lack some of it.
+    /// Returns the commit offset that this term's leader has reported. It may exceed the end of a follower's log.
     #[must_use]
     pub fn leader_committed(&self) -> PhysicalOffset {
         self.leader_committed
     }
 
-    /// The members, as it has them on disk.
+    /// Returns the membership that is on disk.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.saved.membership
     }
 
-    /// What is on disk.
+    /// Returns the hard state that is on disk.
     #[must_use]
     pub fn saved(&self) -> &HardState {
         &self.saved
     }
 
-    /// Whether it votes and may lead.
+    /// Returns whether this member votes and may become leader.
     #[must_use]
     pub fn is_voter(&self) -> bool {
         self.saved.membership.voters.contains(&self.me)
     }
 
-    /// Whether a write may be taken now: it leads, is sure to be the only one, has opened its term and is not handing over.
+    /// Returns whether a write may be accepted now: the member is the leader, holds the lease, has appended its term's
+    /// marker and is not transferring leadership.
     #[must_use]
     pub fn may_accept_writes(&self, now: Moment) -> bool {
         match &self.state {
@@ -253,7 +257,7 @@ impl Raft {
         }
     }
 
-    /// To whom it hands over; while it does no write may be taken.
+    /// Returns the target of a leadership transfer in progress. No write may be accepted during a transfer.
     #[must_use]
     pub fn successor(&self) -> Option<MemberId> {
         match &self.state {
@@ -262,7 +266,8 @@ impl Raft {
         }
     }
 
-    /// What a leader knows of the others; nothing unless it leads. For reports, and for the choice of a successor.
+    /// Returns the progress of the other members, for status reports and for choosing a successor. Empty unless this
+    /// member is the leader.
     pub fn progress(&self) -> impl Iterator<Item = (MemberId, Progress)> {
         let known = match &self.state {
             State::Leader(leader_state) => Some(&leader_state.progress),
@@ -296,16 +301,17 @@ impl Raft {
         }
     }
 
-    /// A log that was written by a master and its slaves before the group was one has epochs but no terms: those are used up.
+    /// Raises the term to the log's last epoch. A log written in master-slave mode, before the group existed, has
+    /// epochs whose numbers must not be reused as terms.
     fn adopt_log_term(&mut self, now: Moment, log: LogEnd) {
         if log.epoch > self.hard_state.term && !self.broken {
             self.adopt_term(now, log.epoch);
         }
     }
 
-    /// There is a higher term: whatever it was, it is a follower there.
+    /// Moves to a higher term and becomes a follower in it.
     pub(super) fn adopt_term(&mut self, now: Moment, term: Term) {
-        assert!(term > self.hard_state.term, "terms grow: {term} after {}", self.hard_state.term);
+        assert!(term > self.hard_state.term, "terms must increase: {term} after {}", self.hard_state.term);
         self.hard_state.term = term;
         self.hard_state.voted_for = None;
         self.deferred.clear();
@@ -314,7 +320,7 @@ impl Raft {
         self.leader_committed = PhysicalOffset(0);
     }
 
-    /// Follows in the present term. Who has not been waiting for an election begins to.
+    /// Becomes a follower in the current term. Restarts the election timer if the member was not a follower already.
     pub(super) fn become_follower(&mut self, now: Moment, leader: Option<MemberId>) {
         if !matches!(self.state, State::Follower) {
             self.state = State::Follower;
@@ -328,23 +334,24 @@ impl Raft {
         self.election_at = now.plus(wait);
     }
 
-    /// Somebody knows a newer membership. A leader's own is the newest of its term, and of no other does it take any.
+    /// Adopts a membership from another member if it is newer. A leader never does, because its own membership is the
+    /// newest of its term.
     pub(super) fn adopt_membership(&mut self, now: Moment, membership: Membership) {
         let is_newer = membership.id > self.hard_state.membership.id && !matches!(self.state, State::Leader(_));
         if !is_newer || self.should_ignore_leader(now, self.hard_state.term, &membership) {
             return;
         }
         self.hard_state.membership = membership;
-        // It canvassed among others.
+        // Abandon any election in progress, because it was held among the old voters.
         self.become_follower(now, self.leader);
     }
 
-    /// Says something that promises nothing.
+    /// Sends a message that does not depend on the hard state being saved.
     pub(super) fn send(&mut self, to: MemberId, message: Message) {
         self.outbox.push((to, message));
     }
 
-    /// Says something that must not be forgotten: as soon as everything it knows now is on disk.
+    /// Sends a message that makes a promise, as soon as the current hard state is on disk.
     pub(super) fn send_after_save(&mut self, to: MemberId, message: Message) {
         if self.hard_state == self.saved {
             return self.send(to, message);
@@ -378,7 +385,7 @@ impl Raft {
         }
     }
 
-    /// What every event ends with, in the order in which the caller has to act.
+    /// Finishes the handling of an event by emitting actions, in the order in which the caller must carry them out.
     fn emit_actions(&mut self, now: Moment, log: LogEnd, actions: &mut Vec<Action>) {
         if matches!(self.state, State::Leader(_)) {
             self.advance_leader(now, log);
@@ -405,7 +412,8 @@ impl Raft {
         let term = self.hard_state.term;
         let role = match self.state {
             State::Leader(_) => ReportedRole::Leader(term),
-            // Bytes taken in a term that a crash forgets could be cut back by an older leader, and were acknowledged.
+            // Report the leader only once its term is on disk. If a crash lost the term, an older leader could truncate
+            // bytes that this member had acknowledged.
             _ if self.saved.term == term && !self.broken => ReportedRole::Follower(term, self.leader),
             _ => ReportedRole::Follower(term, None),
         };
@@ -427,7 +435,7 @@ impl Raft {
         self.become_follower(now, None);
     }
 
-    /// Whether a majority of the voters on disk is among them.
+    /// Returns whether `members` includes a majority of the voters in the saved membership.
     pub(super) fn is_quorum(&self, members: &BTreeSet<MemberId>) -> bool {
         self.saved.membership.is_quorum(members)
     }

@@ -1,7 +1,8 @@
-//! Standing and voting.
+//! Leader election: pre-votes, candidacy and voting.
 //!
-//! A canvass is short, so that split votes cost little. But a vote takes two writes, the candidate's and then the voter's, and disks may be slow. So a
-//! candidate's time runs from when its own vote is on disk, and is longer if that took long or if its last canvass went unanswered.
+//! The vote timeout is short, so that split votes cost little. However, a vote needs two disk writes, first the
+//! candidate's and then the voter's, and disks may be slow. A candidate's timeout therefore starts when its own vote is
+//! on disk, and is extended if that write was slow or if its previous vote requests got no response.
 
 use std::collections::BTreeSet;
 
@@ -9,22 +10,24 @@ use super::core::State;
 use super::{LogEnd, MemberId, Membership, Message, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// So many of the longest election times a canvass is extended at most. It must end well before a voter that has lost its disk speaks again (`doubt.rs`).
+/// Maximum extension of the vote timeout, in maximum election timeouts. An election must end well before a voter that
+/// lost its disk starts responding to leaders again (`log_loss.rs`).
 const VOTE_EXTENSION_TIMEOUTS_MAX: i64 = 2;
 
-/// Votes that are being collected.
+/// The votes collected in one election or pre-vote round.
 #[derive(Debug)]
 pub(super) struct VoteTally {
-    /// Who has said yes.
+    /// Members that granted their vote.
     pub(super) granted: BTreeSet<MemberId>,
-    /// Who has said yes and may lack bytes: that counts when all voters have said so.
+    /// Members that granted their vote but may have lost log data. Their votes count only if all voters agree.
     pub(super) conditional: BTreeSet<MemberId>,
-    /// When those that have not said yes are asked again: a lost message need not cost an election time.
+    /// When requests are resent to the members that have not granted a vote, so that a lost message does not cost an
+    /// election timeout.
     pub(super) resend_at: Moment,
-    /// The old leader wants it so.
+    /// Whether the previous leader requested this election to transfer leadership.
     is_transfer: bool,
     started_at: Moment,
-    /// Somebody has said no: more time would not have helped.
+    /// Whether a voter has refused, in which case a longer timeout would not have helped.
     has_rejection: bool,
 }
 
@@ -44,13 +47,13 @@ impl VoteTally {
 }
 
 impl Raft {
-    /// An election time without a leader, or a canvass that must be repeated or given up.
+    /// Starts a pre-vote when the election timer expires, and resends vote requests when due.
     pub(super) fn tick_election(&mut self, now: Moment, log: LogEnd) {
         if !self.is_voter() {
             return;
         }
         if self.is_election_timed_out(now) {
-            if matches!(&self.state, State::Candidate(canvass) if !canvass.has_rejection) {
+            if matches!(&self.state, State::Candidate(tally) if !tally.has_rejection) {
                 self.extend_vote_timeout((2 * self.vote_extension_millis).max(self.options.heartbeat_millis));
             }
             return self.start_pre_vote(now, log);
@@ -63,19 +66,21 @@ impl Raft {
         }
     }
 
-    /// A canvass is extended for voters that are slow, not for a candidate that has asked them and then stood still.
+    /// Returns whether the election has timed out. It also has if the candidate itself stalled after requesting votes,
+    /// because the extended timeout is only meant for slow voters.
     fn is_election_timed_out(&self, now: Moment) -> bool {
         let has_stalled = |tally: &VoteTally| {
             tally.has_vote_from(self.me) && now.since(tally.resend_at) > 3 * self.options.heartbeat_millis
         };
-        self.election_at <= now || matches!(&self.state, State::Candidate(canvass) if has_stalled(canvass))
+        self.election_at <= now || matches!(&self.state, State::Candidate(tally) if has_stalled(tally))
     }
 
     fn resend_millis(&self) -> i64 {
         (self.options.heartbeat_millis / 2).max(1)
     }
 
-    /// Far below an election time: when votes are split, the next try is soon, and not at the same time.
+    /// Returns a random timeout far below the election timeout, so that after a split vote the candidates retry soon
+    /// and at different times.
     fn vote_timeout_millis(&mut self) -> i64 {
         self.rng.between(self.options.heartbeat_millis, 3 * self.options.heartbeat_millis)
     }
@@ -97,7 +102,8 @@ impl Raft {
         }
     }
 
-    /// Asks whether it would be elected. Its term stays, so that one that was cut off disturbs nobody when it is back.
+    /// Asks the voters whether they would elect this member. The term is not raised, so a partitioned member does not
+    /// disrupt the group when it returns.
     fn start_pre_vote(&mut self, now: Moment, log: LogEnd) {
         self.leader = None;
         self.election_at = now.plus(self.vote_timeout_millis());
@@ -110,22 +116,26 @@ impl Raft {
     }
 
     fn start_election_if_pre_vote_won(&mut self, now: Moment, log: LogEnd) -> bool {
-        // With a newer membership on its way to the disk it would stand among the wrong voters; the next try has the right ones.
+        // While a newer membership is being saved, the election would use the wrong voters. The next attempt uses the
+        // right ones.
         let is_membership_saved = self.hard_state.membership == self.saved.membership;
-        let wins = matches!(&self.state, State::PreCandidate(canvass) if self.would_win(now, canvass, log));
+        let wins = matches!(&self.state, State::PreCandidate(tally) if self.would_win(now, tally, log));
         if wins && is_membership_saved {
             self.start_election(now, false, log);
         }
         wins && is_membership_saved
     }
 
-    /// Two empty voters are a majority beside the converted log of a master, and would cut it away; nobody else knows that there is one.
+    /// Returns whether the pre-vote succeeded. During bootstrap, a member with an empty log needs all voters: otherwise
+    /// two empty voters could outvote a third that holds a former master's log, of which they know nothing, and
+    /// truncate that log.
     fn would_win(&self, now: Moment, tally: &VoteTally, log: LogEnd) -> bool {
         let is_bootstrapping = log.end == PhysicalOffset(0) && now < self.bootstrap_until;
         self.is_elected_by(tally) && (!is_bootstrapping || tally.is_unanimous(&self.saved.membership))
     }
 
-    /// Whether a majority would vote for it of which some may lack what they have acknowledged: it leads when all voters are back.
+    /// Returns whether a majority would vote for this member, but some of those voters may have lost acknowledged data.
+    /// The election then succeeds only when all voters are back.
     #[must_use]
     pub fn needs_all_voters(&self) -> bool {
         let (State::PreCandidate(tally) | State::Candidate(tally)) = &self.state else { return false };
@@ -133,7 +143,8 @@ impl Raft {
         self.is_quorum(&all_votes) && !self.is_elected_by(tally)
     }
 
-    /// Raft's majority, of voters that lack nothing; or else everybody, and then there is no better log anywhere.
+    /// Returns whether the votes elect this member. That takes a majority of voters without suspected log loss, or all
+    /// voters, in which case no better log exists. In a group that never had a leader, any majority is enough.
     fn is_elected_by(&self, tally: &VoteTally) -> bool {
         let all_votes = || tally.granted.union(&tally.conditional).copied().collect();
         self.is_quorum(&tally.granted)
@@ -141,9 +152,10 @@ impl Raft {
             || self.is_bootstrapping() && self.is_quorum(&all_votes())
     }
 
-    /// Stands in a new term. Nobody is asked, and its own vote does not count, before both are on disk.
+    /// Becomes a candidate in a new term. No vote is requested, and its own vote does not count, until the term and
+    /// that vote are on disk.
     pub(super) fn start_election(&mut self, now: Moment, is_transfer: bool, log: LogEnd) {
-        assert!(self.is_voter() && !self.broken, "{} must not stand", self.me);
+        assert!(self.is_voter() && !self.broken, "{} must not become a candidate", self.me);
         let term = self.hard_state.term.next();
         self.adopt_term(now, term);
         self.hard_state.voted_for = Some(self.me);
@@ -152,7 +164,7 @@ impl Raft {
         self.request_votes(log);
     }
 
-    /// Asks those that have not said yes.
+    /// Sends vote or pre-vote requests to the voters that have not granted one.
     fn request_votes(&mut self, log: LogEnd) {
         let membership = self.saved.membership.clone();
         let (tally, message) = match &self.state {
@@ -172,16 +184,18 @@ impl Raft {
         }
     }
 
-    /// Whether a member with that log and those members may lead: Raft 5.4.1, and the rule of the logless membership.
+    /// Returns whether a candidate with the given log and membership may become leader, by Raft 5.4.1 and the rule for
+    /// logless reconfiguration.
     fn is_eligible_candidate(&self, from: MemberId, (other, own): (LogEnd, LogEnd), membership: &Membership) -> bool {
         let own_membership = &self.hard_state.membership;
-        // The same age and another content: the members were given different `dLegerPeers`, and no majority means anything.
+        // Equal ids with different content mean that the members were configured with different `dLegerPeers`, so no
+        // majority is meaningful.
         let is_known = membership.id > own_membership.id || membership == own_membership;
         let both_vote = membership.voters.contains(&self.me) && membership.voters.contains(&from);
         other >= own && is_known && both_vote
     }
 
-    /// [`Message::PreVote`] comes.
+    /// Handles [`Message::PreVote`].
     pub(super) fn on_pre_vote(
         &mut self,
         now: Moment,
@@ -204,7 +218,7 @@ impl Raft {
         );
     }
 
-    /// [`Message::PreVoteAnswer`] comes.
+    /// Handles [`Message::PreVoteAnswer`].
     pub(super) fn on_pre_vote_response(
         &mut self,
         now: Moment,
@@ -231,7 +245,7 @@ impl Raft {
         }
     }
 
-    /// [`Message::Vote`] comes.
+    /// Handles [`Message::Vote`].
     pub(super) fn on_vote_request(
         &mut self,
         now: Moment,
@@ -246,7 +260,7 @@ impl Raft {
         let is_repeated = term == self.hard_state.term && self.hard_state.voted_for == Some(from);
         let has_live_leader = self.is_in_leader_lease(now) || matches!(self.state, State::Leader(_));
         if has_live_leader && !is_transfer && !is_repeated {
-            // Some leader lives. Taking over the term would already disturb it (thesis 4.2.3).
+            // A leader is alive, and even adopting the candidate's term would disrupt it (Raft thesis 4.2.3).
             return;
         }
         if term > self.hard_state.term {
@@ -258,7 +272,7 @@ impl Raft {
         self.adopt_membership(now, membership);
         if granted {
             self.hard_state.voted_for = Some(from);
-            // A canvass of its own would depose the one that it has just voted for.
+            // Abandon this member's own election, which would depose the candidate that it has just voted for.
             self.state = State::Follower;
             self.reset_election_timer(now);
         }
@@ -276,7 +290,7 @@ impl Raft {
         );
     }
 
-    /// [`Message::VoteAnswer`] comes.
+    /// Handles [`Message::VoteAnswer`].
     pub(super) fn on_vote_response(&mut self, now: Moment, from: MemberId, term: Term, granted: bool) {
         if term > self.hard_state.term {
             return self.adopt_term(now, term);
@@ -288,7 +302,7 @@ impl Raft {
         }
     }
 
-    /// Something is on disk; perhaps the own vote.
+    /// Counts a candidate's own vote once it is on disk. Called after every save.
     pub(super) fn count_own_vote(&mut self, now: Moment) {
         let resend_at = now.plus(self.resend_millis());
         let State::Candidate(tally) = &mut self.state else { return };
@@ -296,21 +310,22 @@ impl Raft {
         if is_saved && !tally.has_vote_from(self.me) {
             tally.resend_at = resend_at;
             let took = now.since(tally.started_at);
-            // A voter may have to write the term first, and then its vote.
+            // Allow for two writes: a voter may have to save the term first and then its vote.
             self.extend_vote_timeout(2 * took);
             self.election_at = now.plus(self.vote_timeout_millis() + self.vote_extension_millis);
             self.count_vote(now, self.me, self.is_vote_trusted(now));
         }
     }
 
-    /// Votes that come after the canvass has ended elect nobody: a process that was stopped for long would lead where another does since.
+    /// Counts a vote. Votes that arrive after the timeout are ignored; otherwise a process that was paused for long
+    /// could become leader after another member has.
     fn count_vote(&mut self, now: Moment, from: MemberId, is_trusted: bool) {
         if self.is_election_timed_out(now) {
             return;
         }
         let State::Candidate(tally) = &mut self.state else { return };
         tally.record_vote(from, is_trusted);
-        let has_won = matches!(&self.state, State::Candidate(canvass) if self.is_elected_by(canvass));
+        let has_won = matches!(&self.state, State::Candidate(tally) if self.is_elected_by(tally));
         if has_won {
             self.become_leader(now);
         }

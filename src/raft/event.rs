@@ -1,23 +1,24 @@
-//! What goes in and what comes out.
+//! Options, input events and output actions of the Raft state machine.
 
 use super::{HardState, MemberId, Membership, Message, Term};
 use crate::protocol::ids::PhysicalOffset;
 
-/// How a group behaves. All members should have the same.
+/// Timing options of a group. All members should use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Milliseconds from one heartbeat of the leader to the next.
     pub heartbeat_millis: i64,
-    /// A follower that hears nothing for so long, or somewhat longer by chance, stands; before that it votes for nobody.
+    /// Minimum election timeout. A follower that hears from no leader for this long, plus a random delay, starts an
+    /// election. Before that it refuses to vote.
     pub election_min_millis: i64,
-    /// The longest it waits.
+    /// Maximum election timeout.
     pub election_max_millis: i64,
-    /// How long a successor may take to catch up and to be elected while nothing is written.
+    /// How long a successor may take to catch up and be elected. Writes are refused meanwhile.
     pub transfer_millis: i64,
 }
 
 impl Default for Options {
-    /// 200 ms, 1 to 2 s, 1 s.
+    /// Returns a 200 ms heartbeat, an election timeout of 1 to 2 s, and a 1 s transfer timeout.
     fn default() -> Options {
         Options {
             heartbeat_millis: 200,
@@ -29,176 +30,190 @@ impl Default for Options {
 }
 
 impl Options {
-    /// How long after it sent a heartbeat which a majority answered a leader may act as the only one.
+    /// Returns the duration of the leader's lease, counted from the sending of a heartbeat that a majority
+    /// acknowledged.
     ///
-    /// A voter keeps still for `election_min_millis` by its own clock; a tenth less lets the clocks of two machines run 5 % too slow and 5 % too
-    /// fast.
+    /// A voter refuses to vote for `election_min_millis` by its own clock. The lease is a tenth shorter, which allows
+    /// one machine's clock to run 5 % slow and another's 5 % fast.
     #[must_use]
     pub fn lease_millis(&self) -> i64 {
         self.election_min_millis - self.election_min_millis / 10
     }
 }
 
-/// What has happened to a member.
+/// An input to a Raft member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Another member says something.
+    /// A message has arrived from another member.
     Message {
-        /// Who; the transport vouches for it.
+        /// The sender, as established by the transport.
         from: MemberId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// The process of a member has ended for certain: its connection was closed and a new one refused, or it shared this container.
-    /// Told in order with its messages, so that nothing of its next life has been told before. Its lease binds no more: an election begins at once
-    /// instead of after an election time.
+    /// A member's process has certainly ended: its connection closed and a new one was refused, or it ran in this
+    /// container. The event must be delivered in order with that member's messages, before any message of its next
+    /// incarnation. If the member was the leader, its lease is void and an election starts without waiting for the
+    /// election timeout.
     ProcessEnded {
-        /// Who.
+        /// The member whose process ended.
         member: MemberId,
     },
-    /// What [`Action::Save`] asked for is on disk, synced, and will be found after a crash.
+    /// The state passed in [`Action::Save`] is fsynced and will survive a crash.
     Saved {
-        /// What is.
+        /// The state that was saved.
         hard_state: HardState,
     },
-    /// It may be there or not. It is asked for again after a while; nothing that depends on it has been said.
+    /// A save failed, so the state may or may not be on disk. The save is retried later. No message that depends on it
+    /// has been sent.
     SaveFailed {
-        /// For logs.
+        /// The error, for logging.
         reason: String,
     },
-    /// The leader's marker of this term is in the log. From here on it may take writes.
+    /// The leader's marker for this term is in the log, so the leader may now accept writes.
     TermOpened {
-        /// That of [`Action::Lead`].
+        /// The term given in [`Action::Lead`].
         term: Term,
         /// Where the epoch begins.
         start: PhysicalOffset,
-        /// Where the marker ends; above `start`.
+        /// End offset of the marker; greater than `start`.
         end: PhysicalOffset,
     },
-    /// Told to a leader: a member has everything below `end` as this leader has it, as safe as its flush mode promises. Raft's `matchIndex[member]`.
-    /// Told to a follower with itself as `member`: its link has cut its log back, and up to `end` it is its leader's.
+    /// On a leader: `member` has the leader's log below `end`, as durable as its flush mode promises (Raft's
+    /// `matchIndex[member]`). On a follower, with itself as `member`: replication has truncated any divergent tail, and
+    /// the local log matches the leader's up to `end`.
     ///
-    /// Of another member the largest `end` of the term counts. `end` is where a record ends: recovery cuts off what is torn.
+    /// A leader keeps the largest `end` that a member reports in the term. `end` must be a record boundary, because
+    /// recovery truncates a torn record.
     Matched {
-        /// Who.
+        /// The member whose log matches.
         member: MemberId,
-        /// That of the link that says so; of another term than the present one it says nothing.
+        /// Term of the replication link. The event is ignored unless this is the current term.
         term: Term,
-        /// The end.
+        /// End offset of the matching part.
         end: PhysicalOffset,
     },
-    /// Told to a leader: another link of a member has begun, and says itself what is there. What its older links have said counts no more, since the
-    /// member may have lost it; they are not heard any more either.
+    /// On a leader: a member has opened a new replication link, which will report its own offset. Offsets from the
+    /// member's older links no longer count, because the member may have lost that data. The caller must not pass on
+    /// further reports from those links.
     LinkOpened {
-        /// Who.
+        /// The member that opened the link.
         member: MemberId,
-        /// That of the link.
+        /// Term of the replication link.
         term: Term,
     },
-    /// Told to a follower: its link stands, and the logs have been compared.
+    /// On a follower: the replication link is established and the logs have been compared.
     Following {
-        /// That of the link.
+        /// Term of the replication link.
         term: Term,
-        /// Where the leader's log ended when it welcomed this link.
+        /// End offset of the leader's log when it accepted the link.
         end: PhysicalOffset,
     },
-    /// Told to a follower: its leader has deleted what its log needs next. It gives its log up, and begins anew at its next start.
+    /// On a follower: the leader has deleted the data that this log needs next. The follower discards its log at its
+    /// next start.
     LogGap {
-        /// That of the link.
+        /// Term of the replication link.
         term: Term,
         /// Where the leader's log begins.
         leader_start: PhysicalOffset,
     },
-    /// The own log is durable, as its flush mode defines it, up to here. A leader counts only what it is told after its [`Action::Lead`]:
-    /// the first time together with [`Event::TermOpened`], even if nothing has changed. A follower needs it while it is in doubt.
+    /// The local log is durable, as its flush mode defines it, up to `end`. A leader counts only reports made after its
+    /// [`Action::Lead`], so the first one must accompany [`Event::TermOpened`] even if the offset has not changed. A
+    /// follower needs these reports while it suspects log loss.
     Durable {
-        /// The end.
+        /// The durable offset.
         end: PhysicalOffset,
     },
-    /// The disk of the log failed: this life gives up leading, answers, votes and stands no more.
+    /// The log's disk has failed. Until it restarts, the member no longer leads, responds, votes or starts elections.
     DiskFailed {
-        /// For logs.
+        /// The error, for logging.
         reason: String,
     },
-    /// Whether the disk has room for messages. Nothing changes by itself: members tell their leader, which a successor is chosen by.
+    /// The disk has filled up or has space again. This triggers nothing by itself: members report it to the leader,
+    /// which uses it to choose a successor.
     DiskSpace {
-        /// Whether it has.
+        /// Whether the disk has space for messages.
         has_disk_space: bool,
     },
-    /// An operator or `preferredLeaderId` wants another leader, or this one's disk is full. Ask [`super::Raft::check_transfer`] before; otherwise a refusal is silent.
+    /// Requests a leadership transfer, on behalf of an operator, `preferredLeaderId` or a full disk. Call
+    /// [`super::Raft::check_transfer`] first, because a refused request is silently ignored.
     Transfer {
-        /// Whom.
+        /// The intended successor.
         to: MemberId,
     },
-    /// Another membership (leader only). Ask [`super::Raft::check_change`] before; otherwise a refusal is silent.
+    /// Requests a membership change on the leader. Call [`super::Raft::check_change`] first, because a refused request
+    /// is silently ignored.
     Change {
-        /// One step.
+        /// The change to apply.
         change: MemberChange,
     },
 }
 
-/// A step from one membership to the next. Any two majorities of the two have a voter in common.
+/// A single-member change of the membership. Any majority before the change shares a voter with any majority after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MemberChange {
-    /// A learner, or somebody new, votes from now on. It should be a learner until it has nearly the whole log.
+    /// Makes a learner or a new member a voter. A new member should be a learner until it has nearly the whole log.
     AddVoter(MemberId),
-    /// A voter leaves the group. A leader that removes itself hands over.
+    /// Removes a voter. A leader that removes itself transfers leadership.
     RemoveVoter(MemberId),
-    /// Somebody new receives the log.
+    /// Adds a member that receives the log but does not vote.
     AddLearner(MemberId),
     /// A learner leaves the group.
     RemoveLearner(MemberId),
 }
 
-/// What is to be done, in this order.
+/// An action for the caller. Actions must be carried out in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Leads in this term: begin the epoch at the end of the log, append the marker, answer [`Event::TermOpened`] and [`Event::Durable`].
+    /// Become the leader of this term: start the epoch at the end of the log, append the marker, then report
+    /// [`Event::TermOpened`] and [`Event::Durable`].
     Lead {
-        /// The epoch's number.
+        /// The term, which is also the number of the new epoch.
         term: Term,
     },
-    /// Follows: drop the links of other terms and to others, both directions; link to that member. `None`: nobody is known, or its term is not
-    /// on disk yet, and a link of that term must not be opened before it is.
+    /// Become a follower: close the incoming and outgoing replication links of other terms or members, and connect to
+    /// `leader`. `leader` is `None` if no leader is known or if its term is not on disk yet; no link of a term may be
+    /// opened before the term is saved.
     Follow {
-        /// The present term.
+        /// The current term.
         term: Term,
-        /// Its leader.
+        /// The leader of the term.
         leader: Option<MemberId>,
     },
-    /// The members have changed; this is on disk.
+    /// The membership has changed and is on disk.
     Members {
-        /// All of them.
+        /// The new membership.
         membership: Membership,
     },
-    /// Put this on disk; answered by [`Event::Saved`] or [`Event::SaveFailed`], one at a time.
+    /// Write the hard state to disk, then report [`Event::Saved`] or [`Event::SaveFailed`]. Only one save is in
+    /// progress at a time.
     Save {
-        /// All of it.
+        /// The complete state to write.
         hard_state: HardState,
     },
-    /// Unreliable: may be lost, doubled, late, out of order. Never to itself.
+    /// Send a message to another member. It may be lost, duplicated, delayed or reordered.
     Send {
-        /// To whom.
+        /// The recipient, which is never this member.
         to: MemberId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Everything below is committed: it is in the log of every later leader. Only grows.
+    /// Everything below `end` is committed and will be in the log of every later leader. The offset never decreases.
     Commit {
         /// Raft's `commitIndex`.
         end: PhysicalOffset,
     },
 }
 
-/// Raft's roles, and the one before an election is worth its trouble.
+/// Raft's three roles, plus the pre-vote phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Listens to a leader, or waits for one.
+    /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether it would be elected.
+    /// Checks whether it would win an election, without raising its term.
     PreCandidate,
-    /// Asks for votes in a term of its own.
+    /// Requests votes in a new term.
     Candidate,
-    /// Leads.
+    /// Has won the election of the current term.
     Leader,
 }

@@ -1,11 +1,11 @@
-//! A follower and its leader.
+//! Follower behaviour: handling of the leader's heartbeats, takeover requests and death.
 
 use super::core::State;
 use super::{LogEnd, MemberId, Membership, Message, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 impl Raft {
-    /// [`Message::Heartbeat`] comes.
+    /// Handles [`Message::Heartbeat`].
     pub(super) fn on_heartbeat(
         &mut self,
         now: Moment,
@@ -17,13 +17,14 @@ impl Raft {
             return;
         }
         if term < self.hard_state.term {
-            // It leads no more, which it learns from the term.
+            // The term in the response tells the sender that it is no longer the leader.
             return self.respond_to_heartbeat(from, sent);
         }
         if term > self.hard_state.term {
             self.adopt_term(now, term);
         }
-        // A second leader of one term is another group under the same name: it gets no answer, and the first keeps its members.
+        // A second leader in the same term must belong to another group with the same name. It gets no response, so the
+        // first leader keeps its members.
         let is_second_leader =
             matches!(self.state, State::Leader(_)) || self.leader.is_some_and(|leader| leader != from);
         if is_second_leader {
@@ -42,7 +43,9 @@ impl Raft {
         let (term, membership, has_disk_space) =
             (self.hard_state.term, self.hard_state.membership.id, self.has_disk_space);
         if self.saved.term == term && self.saved != self.hard_state {
-            // Its leader would step down over a slow write that the lease does not rest on. Until that ends, this one is no successor.
+            // Respond at once, or the leader could step down because of a slow write on which its lease does not
+            // depend. Reporting no disk space keeps this member from being chosen as successor until the write
+            // finishes.
             self.send(
                 to,
                 Message::HeartbeatAnswer { term, sent, membership: self.saved.membership.id, has_room: false },
@@ -51,14 +54,15 @@ impl Raft {
         self.send_after_save(to, Message::HeartbeatAnswer { term, sent, membership, has_room: has_disk_space });
     }
 
-    /// The own log is as its leader's up to here.
+    /// Records that the local log matches the leader's up to `end`.
     pub(super) fn on_log_verified(&mut self, term: Term, end: PhysicalOffset) {
         if term == self.hard_state.term && self.leader.is_some() {
             self.verified_end = end;
         }
     }
 
-    /// A member's process has ended. If it led, its lease has ended with it; who stands first is left to chance.
+    /// Handles the end of a member's process. If it was the leader, its lease is void and an election starts after a
+    /// short random delay.
     pub(super) fn on_process_ended(&mut self, now: Moment, member: MemberId) {
         if self.leader != Some(member) || !matches!(self.state, State::Follower) {
             return;
@@ -69,7 +73,8 @@ impl Raft {
         self.election_at = self.election_at.min(now.plus(wait));
     }
 
-    /// [`Message::TakeOver`] comes: its leader has closed, waited until it holds everything, and leads no more in this term.
+    /// Handles [`Message::TakeOver`]: the leader has stopped writing for the rest of its term and has waited for this
+    /// member to catch up.
     pub(super) fn on_take_over(&mut self, now: Moment, from: MemberId, term: Term, log: LogEnd) {
         let is_saved = self.hard_state == self.saved;
         let is_from_leader =

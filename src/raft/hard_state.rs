@@ -1,11 +1,11 @@
-//! What a member must not forget.
+//! Persistent state of a Raft member, and its file format.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::{MEMBERS_MAX, MemberId, Membership, MembershipId, SuspectedLogLoss, Term};
 
-/// What must be on disk before any promise that depends on it: Raft's persistent state without the log.
+/// Raft's persistent state, apart from the log. It must be on disk before any message that depends on it is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// `currentTerm`.
@@ -14,25 +14,25 @@ pub struct HardState {
     pub voted_for: Option<MemberId>,
     /// The members.
     pub membership: Membership,
-    /// What it may lack of the bytes that it has acknowledged.
+    /// Set while the member may have lost log data that it had acknowledged.
     pub suspected_log_loss: Option<SuspectedLogLoss>,
 }
 
 /// The file `raftState` cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("raftState is wrong: {0}")]
+#[error("raftState is invalid: {0}")]
 pub struct HardStateFileError(&'static str);
 
 impl HardState {
-    /// The content of the file `raftState`: a line for each fact, the last one a CRC-32 of those before.
+    /// Returns the content of the `raftState` file: one line per field, then a CRC-32 of those lines.
     ///
     /// ```text
     /// term=7
-    /// votedFor=n1                  empty: nobody
+    /// votedFor=n1                  empty if no vote was cast
     /// membership=7-3               term-version
     /// voters=n0;n1;n2
     /// learners=
-    /// doubt=tail                   or anything, or log; no such line when there is none. Older releases pass it over
+    /// doubt=tail                   suspected log loss: tail, anything or log; omitted if none. Older releases ignore it
     /// crc=1234567890
     /// ```
     #[must_use]
@@ -61,10 +61,11 @@ impl HardState {
         format!("{lines}crc={crc}\n")
     }
 
-    /// From that content.
+    /// Parses the content of the `raftState` file.
     ///
     /// # Errors
-    /// [`HardStateFileError`]: a member without its vote must not take part; the operator removes it from the group and adds it again.
+    /// Returns [`HardStateFileError`] if the content is invalid. A member that has lost its vote must not participate;
+    /// the operator removes it from the group and adds it again.
     pub fn from_file(text: &str) -> Result<HardState, HardStateFileError> {
         let error = HardStateFileError;
         let (lines, stored_crc) = text.rsplit_once("crc=").ok_or(error("no line with a CRC"))?;
@@ -86,7 +87,7 @@ impl HardState {
         let id = MembershipId { term: self::term(id.0)?, version };
         let (voters, learners) = (members(value("voters")?)?, members(value("learners")?)?);
         if voters.len() + learners.len() > MEMBERS_MAX || !voters.is_disjoint(&learners) {
-            return Err(error("too many members, or one twice"));
+            return Err(error("too many members, or a member is listed twice"));
         }
         let suspected_log_loss = match value("doubt") {
             Ok("tail") => Some(SuspectedLogLoss::Tail),
@@ -106,7 +107,7 @@ fn member(text: &str) -> Result<MemberId, HardStateFileError> {
     text.strip_prefix('n')
         .and_then(|digits| digits.parse().ok())
         .map(MemberId)
-        .ok_or(HardStateFileError("not a member"))
+        .ok_or(HardStateFileError("invalid member id"))
 }
 
 fn members(text: &str) -> Result<BTreeSet<MemberId>, HardStateFileError> {

@@ -1,4 +1,4 @@
-//! A leader and its followers.
+//! Leader behaviour: heartbeats, follower progress and commits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,13 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 /// What a leader knows of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Raft's `matchIndex`; 0 before its link of this term has said something.
+    /// Raft's `matchIndex`. It is 0 until the member's replication link reports an offset in this term.
     pub matched: PhysicalOffset,
-    /// When the newest heartbeat was sent that it has answered.
+    /// Send time of the newest heartbeat that the member has acknowledged.
     pub acked_heartbeat: Option<Moment>,
-    /// The members it has on disk.
+    /// Id of the membership that the member has on disk.
     pub membership: MembershipId,
-    /// Whether its disk had room for messages when it answered last.
+    /// Whether the member's disk had space for messages at its last response.
     pub has_disk_space: bool,
 }
 
@@ -28,36 +28,37 @@ pub(super) struct TermStart {
     pub(super) marker_end: PhysicalOffset,
 }
 
-/// What only a leader has.
+/// State that exists only while the member is the leader.
 #[derive(Debug)]
 pub(super) struct LeaderState {
-    /// When it was elected.
+    /// When the leader was elected.
     pub(super) elected_at: Moment,
-    /// Since when the present voters count: those that have never answered are given an election time from here on.
+    /// When the current set of voters took effect. Voters that have never responded get one election timeout from this
+    /// time.
     pub(super) voters_since: Moment,
     pub(super) term_start: Option<TermStart>,
-    /// The end of the own log that is safe, as told in this term.
+    /// Durable offset of the leader's own log, as reported in this term.
     pub(super) durable: PhysicalOffset,
     pub(super) progress: BTreeMap<MemberId, Progress>,
-    /// Removed, but not known to know it.
+    /// Removed members that have not yet confirmed their removal. They still get heartbeats.
     pub(super) leaving: BTreeSet<MemberId>,
     pub(super) heartbeat_at: Moment,
     pub(super) transfer: Option<Transfer>,
 }
 
 impl Raft {
-    /// Leads in the present term.
+    /// Becomes the leader of the current term.
     pub(super) fn become_leader(&mut self, now: Moment) {
         assert!(
             self.saved.term == self.hard_state.term && self.saved.voted_for == Some(self.me),
-            "elected without a vote"
+            "elected before its own vote was saved"
         );
-        assert_eq!(self.saved.membership, self.hard_state.membership, "elected among other members");
+        assert_eq!(self.saved.membership, self.hard_state.membership, "elected while a membership change was unsaved");
         self.leader = None;
         self.last_leader_contact = None;
         self.vote_extension_millis = 0;
         self.hard_state.membership.id.term = self.hard_state.term;
-        // Its log is what the group has.
+        // The leader's log is now authoritative for the group.
         self.hard_state.suspected_log_loss = None;
         self.state = State::Leader(LeaderState {
             elected_at: now,
@@ -72,19 +73,19 @@ impl Raft {
         self.send_heartbeats(now);
     }
 
-    /// Leads no more, in the same term.
+    /// Steps down to follower without changing the term.
     pub(super) fn step_down(&mut self, now: Moment) {
-        assert!(matches!(self.state, State::Leader(_)), "only a leader stops");
+        assert!(matches!(self.state, State::Leader(_)), "only a leader can step down");
         self.become_follower(now, None);
     }
 
     pub(super) fn leader_deadline(&self, leader_state: &LeaderState) -> Moment {
         let transfer = leader_state.transfer.map_or(Moment(i64::MAX), |transfer| transfer.deadline);
-        // Itself counts as heard just now, and is never the one that makes a leader stop: any time will do.
+        // The leader's own acknowledgement never expires, so any time far in the future can stand in for it.
         leader_state.heartbeat_at.min(self.step_down_deadline(Moment(i64::MAX / 2), leader_state)).min(transfer)
     }
 
-    /// Time for heartbeats, to stop, or to give a transfer up.
+    /// Runs the leader's timers: stepping down, abandoning a transfer and sending heartbeats.
     pub(super) fn tick_leader(&mut self, now: Moment) {
         let State::Leader(leader_state) = &self.state else { return };
         let (heartbeat_at, step_down_at) = (leader_state.heartbeat_at, self.step_down_deadline(now, leader_state));
@@ -111,7 +112,7 @@ impl Raft {
         self.send_take_over();
     }
 
-    /// [`Message::HeartbeatAnswer`] comes.
+    /// Handles [`Message::HeartbeatAnswer`].
     pub(super) fn on_heartbeat_response(
         &mut self,
         now: Moment,
@@ -123,7 +124,7 @@ impl Raft {
             return self.adopt_term(now, term);
         }
         let State::Leader(leader_state) = &mut self.state else { return };
-        // What was sent before this term, or will be, is not of this leader.
+        // A heartbeat with a send time before the election or in the future did not come from this leader.
         if term < self.hard_state.term || sent < leader_state.elected_at || sent > now {
             return;
         }
@@ -139,7 +140,7 @@ impl Raft {
         }
     }
 
-    /// The marker is in the log.
+    /// Records that the term's marker is in the log.
     pub(super) fn on_term_opened(&mut self, term: Term, start: PhysicalOffset, end: PhysicalOffset) {
         if let State::Leader(leader_state) = &mut self.state
             && term == self.hard_state.term
@@ -149,7 +150,7 @@ impl Raft {
         }
     }
 
-    /// [`super::Event::Matched`].
+    /// Handles [`super::Event::Matched`].
     pub(super) fn on_matched(&mut self, member: MemberId, term: Term, end: PhysicalOffset) {
         let State::Leader(leader_state) = &mut self.state else {
             if member == self.me {
@@ -161,18 +162,19 @@ impl Raft {
             && member != self.me
             && let Some(progress) = progress_entry(leader_state, member)
         {
-            // Within a term a follower gives nothing back; a word from a link that is gone since must not take back what the present one said.
+            // A follower's log does not shrink within a term, so a late report from a closed link must not lower the
+            // offset.
             progress.matched = progress.matched.max(end);
         }
     }
 
-    /// What a majority holds.
+    /// Returns the offset that a majority of the voters has reached.
     pub(super) fn replicated_end(&self, leader_state: &LeaderState) -> PhysicalOffset {
         let matched = leader_state.progress.iter().map(|(member, progress)| (*member, progress.matched)).collect();
         majority_matched(&self.saved.membership, self.me, leader_state.durable, &matched)
     }
 
-    /// Whether a majority of the voters has these members on disk, those of this term.
+    /// Returns whether the membership belongs to this term and a majority of the voters has it on disk.
     pub(super) fn is_membership_installed(&self, leader_state: &LeaderState) -> bool {
         let id = self.saved.membership.id;
         let has_membership = |member: &MemberId| match *member == self.me {
@@ -183,7 +185,7 @@ impl Raft {
         id.term == self.hard_state.term && self.is_quorum(&voters.filter(has_membership).collect())
     }
 
-    /// A leader's part of what every event ends with.
+    /// Advances the commit offset and any leadership transfer. Runs on a leader after every event.
     pub(super) fn advance_leader(&mut self, now: Moment, log: LogEnd) {
         let State::Leader(leader_state) = &self.state else { return };
         let marker_end = leader_state.term_start.map(|start| start.marker_end);
@@ -193,7 +195,8 @@ impl Raft {
     }
 }
 
-/// What is known of a member; `None` if nobody that many are known belongs to the group.
+/// Returns a member's progress entry, creating it if needed. Returns `None` if that would exceed the maximum group
+/// size.
 fn progress_entry(leader_state: &mut LeaderState, member: MemberId) -> Option<&mut Progress> {
     let has_capacity = leader_state.progress.len() < MEMBERS_MAX;
     if !has_capacity && !leader_state.progress.contains_key(&member) {

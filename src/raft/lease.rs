@@ -1,10 +1,10 @@
-//! For how long a leader may believe that it is the only one, and when it must stop to lead.
+//! Leader lease: how long a leader may assume that it is the only one, and when it must step down.
 //!
 //! ```text
-//! leader   sends -------- answered by a majority
-//!          |<-- lease: 0.9 of an election time -->|   takes writes
-//!          |<-- election time ---------------------->| then it is a follower
-//! voter        hears |<-- election time: votes for nobody -->|
+//! leader   sends a heartbeat ---- acknowledged by a majority
+//!          |<-- lease: 0.9 election timeouts -->|   accepts writes
+//!          |<-- election timeout ------------------>| then steps down
+//! voter     receives |<-- election timeout: refuses to vote -->|
 //! ```
 
 use super::leader::LeaderState;
@@ -12,8 +12,7 @@ use super::{MemberId, Raft};
 use crate::protocol::ids::Moment;
 
 impl Raft {
-    /// Since when a majority is known to stand by the leader: the oldest of the newest heartbeats that a majority has answered, by when they were
-    /// sent.
+    /// Returns the latest send time such that a majority has acknowledged a heartbeat sent then or later.
     fn quorum_acked_at(&self, now: Moment, acked_at: impl Fn(MemberId) -> Option<Moment>) -> Option<Moment> {
         self.saved
             .membership
@@ -21,14 +20,15 @@ impl Raft {
             .flatten()
     }
 
-    /// Whether no other member can have been elected.
+    /// Returns whether the leader's lease is valid, so that no other member can have been elected.
     pub(super) fn holds_lease(&self, now: Moment, leader_state: &LeaderState) -> bool {
         let acked_at =
             |member: MemberId| leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat);
         self.quorum_acked_at(now, acked_at).is_some_and(|since| now.since(since) < self.options.lease_millis())
     }
 
-    /// When a leader that hears nothing more must have stopped. The votes it was elected by count as an answer, and so does a new membership.
+    /// Returns when the leader must step down if it gets no further acknowledgements. Its election and each membership
+    /// change count as an acknowledgement from every voter.
     pub(super) fn step_down_deadline(&self, now: Moment, leader_state: &LeaderState) -> Moment {
         let acked_at = |member: MemberId| {
             let acked_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat);
@@ -37,7 +37,7 @@ impl Raft {
         self.quorum_acked_at(now, acked_at).unwrap_or(leader_state.voters_since).plus(self.options.election_min_millis)
     }
 
-    /// Whether a voter has promised some leader to vote for nobody yet.
+    /// Returns whether this voter has heard from a leader so recently that it must still refuse to vote.
     pub(super) fn is_in_leader_lease(&self, now: Moment) -> bool {
         self.last_leader_contact.is_some_and(|contact| now.since(contact) < self.options.election_min_millis)
     }

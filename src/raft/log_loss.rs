@@ -1,48 +1,56 @@
-//! A member that may lack bytes which it has acknowledged: what its word is worth until it has them again.
+//! Handling of suspected log loss: how a member that may have lost acknowledged data votes until it has recovered.
 //!
 //! ```text
-//! power gone before a sync, damage, an empty directory --> in doubt --its leader's log up to where that ended when the link began--> whole
-//!                                                             |  '------------------------- elected --------------------------------^
-//!                                                             '--> its vote counts only together with those of all voters
+//! power loss before fsync, corruption or an empty directory
+//!   --> log loss suspected: the member's vote counts only if all voters agree
+//!         --> recovered, when it is elected or has the leader's log up to its end at the time the link opened
 //! ```
 //!
-//! Raft rests on one voter that is in the majority which committed a byte and in the one that elects: it has the byte and votes for nobody without it.
-//! A member in doubt is not that voter. So an election needs a majority of the others, or everybody: then the best log that there is wins, and a group that
-//! lost its power as a whole comes back by itself. A leader that was elected so has every committed byte that is left; whoever has all that its log held
-//! after the member came back lacks nothing of what it ever acknowledged, since a member acknowledges to no leader of a term before its own.
-//! (Viewstamped Replication Revisited, 4.3, asks the others likewise, but forgets more.)
+//! Raft's safety depends on a voter that is both in the majority that committed a byte and in the majority that elects
+//! the next leader. That voter has the byte and votes for no candidate that lacks it. A member with suspected log loss
+//! cannot play this part, so an election needs either a majority without it or all voters. With all voters the best
+//! remaining log wins, so a group that lost power as a whole recovers by itself.
 //!
-//! While it catches up it says truly what it has, and that counts: what it said before it came back does not ([`super::Event::LinkOpened`]).
+//! A leader elected this way has every committed byte that still exists. A member never acknowledges data to a leader
+//! of an older term than its own. So once it has everything that the leader's log held after the member restarted, it
+//! lacks nothing that it ever acknowledged. (The recovery protocol of Viewstamped Replication Revisited, 4.3, is
+//! similar, but assumes that more state is lost.)
+//!
+//! While the member catches up, the offsets that it reports are accurate and count towards commits. Offsets that it
+//! reported before the restart do not ([`super::Event::LinkOpened`]).
 
 use super::core::State;
 use super::{LogEnd, MemberId, Membership, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// So many of the longest election times a member that lost no more than a tail insists on everybody. Then a majority has been without power, which
-/// ASYNC_FLUSH does not promise to survive, and one of its machines may never come back.
+/// How long a member that lost at most its log's tail requires a unanimous election, in maximum election timeouts. If
+/// there is still no leader by then, a majority has lost power, which ASYNC_FLUSH does not promise to survive, and one
+/// of the machines may never return.
 const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 
-/// What a member may lack of what it has acknowledged.
+/// The extent of the acknowledged data that a member may have lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuspectedLogLoss {
-    /// The newest bytes: the power went before they were synced.
+    /// The newest bytes may be lost, because power failed before they were fsynced.
     Tail,
-    /// Any: the directory is new, emptied or damaged, or the log began anew. Its promises may be forgotten too.
+    /// Any data may be lost: the directory is new, emptied or corrupt, or the log was discarded. The member's votes may
+    /// be lost too.
     Unknown,
-    /// All: its group has deleted what comes next, so its log is given up at the next start.
+    /// The whole log will be discarded at the next start, because the group has deleted the data that it needs next.
     WholeLog,
 }
 
-/// What a member in doubt knows of its way out.
+/// Recovery progress of a member with suspected log loss.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogLossRecovery {
-    /// Until then it insists on all voters, if it lost no more than a tail.
+    /// Until this time, a member that lost at most its log's tail requires a unanimous election.
     needs_all_voters_until: Moment,
-    /// It has forgotten what it promised, and follows nobody before: by then whoever leads does so without any word of its former life.
+    /// Until this time, a member that lost its hard state follows no leader. By then no leader can still depend on a
+    /// response from the member's previous incarnation.
     ignore_leaders_until: Option<Moment>,
-    /// Where the log of this term's leader ended when the link to it began.
+    /// The leader's term, and the end offset of its log when the replication link opened.
     catch_up_target: Option<(Term, PhysicalOffset)>,
-    /// How much of the own log is safe.
+    /// Durable offset of the local log.
     durable: PhysicalOffset,
 }
 
@@ -58,13 +66,13 @@ impl LogLossRecovery {
 }
 
 impl Raft {
-    /// Whether it may lack bytes that it has acknowledged, as it is on disk.
+    /// Returns the suspected log loss that is recorded on disk, if any.
     #[must_use]
     pub fn suspected_log_loss(&self) -> Option<SuspectedLogLoss> {
         self.saved.suspected_log_loss
     }
 
-    /// Whether its yes counts by itself, and not only with everybody's.
+    /// Returns whether this member's vote counts towards a majority, rather than only in a unanimous election.
     pub(super) fn is_vote_trusted(&self, now: Moment) -> bool {
         match self.hard_state.suspected_log_loss {
             None => true,
@@ -73,14 +81,16 @@ impl Raft {
         }
     }
 
-    /// Whether it has never heard of a leader. Then neither has whoever votes for it, and a group that had none has nothing to lose.
+    /// Returns whether this member has never known a leader. Then neither has any member that votes for it, and a group
+    /// that never had a leader has no data to lose.
     pub(super) fn is_bootstrapping(&self) -> bool {
         self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && self.saved.membership.id.term == Term(0)
     }
 
-    /// Whether a heartbeat may be of a leader that was deposed with a vote which this member has forgotten. It answers none, so that such a leader stops
-    /// for want of a majority. Where the others are none, they cannot have elected anybody either.
+    /// Returns whether a heartbeat may come from a leader that was deposed with a vote that this member has since lost.
+    /// The member ignores such heartbeats, so that a deposed leader steps down for lack of a majority. The rule does
+    /// not apply if the other voters are too few to form a majority, since they cannot have elected another leader.
     pub(super) fn should_ignore_leader(&self, now: Moment, term: Term, membership: &Membership) -> bool {
         let has_voted = term == self.hard_state.term && self.hard_state.voted_for.is_some();
         let others_form_quorum = membership.voters.len() > 2 && membership.voters.contains(&self.me);
@@ -91,27 +101,29 @@ impl Raft {
             && self.recovery.ignore_leaders_until.is_some_and(|until| now < until)
     }
 
-    /// [`super::Event::Following`].
+    /// Handles [`super::Event::Following`].
     pub(super) fn on_following(&mut self, term: Term, end: PhysicalOffset) {
         if term == self.hard_state.term {
             self.recovery.catch_up_target = Some((term, end));
         }
     }
 
-    /// [`super::Event::LogGap`].
+    /// Handles [`super::Event::LogGap`].
     pub(super) fn on_log_gap(&mut self, term: Term, leader_start: PhysicalOffset) {
-        // What is committed here is in the leader's log, or was before it: a leader that denies it is none of this group.
+        // A gap is impossible if this member has committed data beyond the leader's start, so a leader that claims one
+        // is not of this group.
         if term == self.hard_state.term && self.leader.is_some() && self.committed <= leader_start {
             self.hard_state.suspected_log_loss = Some(SuspectedLogLoss::WholeLog);
         }
     }
 
-    /// [`super::Event::Durable`], to a member that does not lead.
+    /// Handles [`super::Event::Durable`] on a member that is not the leader.
     pub(super) fn on_follower_durable(&mut self, end: PhysicalOffset) {
         self.recovery.durable = end;
     }
 
-    /// It has what its leader had after it came back.
+    /// Clears the suspected log loss once the member durably holds everything that the leader had when the replication
+    /// link opened.
     pub(super) fn clear_log_loss_if_caught_up(&mut self, log: LogEnd) {
         if matches!(self.hard_state.suspected_log_loss, None | Some(SuspectedLogLoss::WholeLog))
             || matches!(self.state, State::Leader(_))
@@ -129,7 +141,7 @@ impl Raft {
         }
     }
 
-    /// [`super::Event::LinkOpened`]: of its older links nothing counts any more.
+    /// Handles [`super::Event::LinkOpened`] by forgetting the offset that the member's older links reported.
     pub(super) fn on_link_opened(&mut self, member: MemberId, term: Term) {
         if let State::Leader(leader_state) = &mut self.state
             && term == self.hard_state.term

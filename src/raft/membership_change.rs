@@ -1,40 +1,40 @@
-//! One membership after another, without records in the log.
+//! Membership changes, made one at a time and without records in the log.
 
 use super::core::State;
 use super::{MEMBERS_MAX, MemberChange, MemberId, Membership, Raft};
 use crate::protocol::ids::Moment;
 
-/// Why the members cannot be changed now.
+/// The reason why a membership change is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeRefused {
-    /// Ask the leader.
-    #[error("this member does not lead")]
+    /// Only the leader can change the membership.
+    #[error("this member is not the leader")]
     NotLeader,
-    /// Or its term is too young.
-    #[error("the change before is not complete, or nothing is committed yet in this term; try again in a moment")]
+    /// The previous change is incomplete, or nothing is committed in this term yet.
+    #[error("the previous change is not complete, or nothing is committed yet in this term; try again in a moment")]
     PreviousChangePending,
-    /// It hands over.
-    #[error("the leader hands over")]
+    /// A leadership transfer is in progress.
+    #[error("a leadership transfer is in progress")]
     Transferring,
-    /// It is as asked for already.
-    #[error("that is so already")]
+    /// The change would have no effect.
+    #[error("the membership already includes this change")]
     AlreadyApplied,
-    /// A group without voters.
+    /// The change would remove the last voter.
     #[error("a group needs a voter")]
     LastVoter,
-    /// More than [`MEMBERS_MAX`].
+    /// The group would have more than [`MEMBERS_MAX`] members.
     #[error("a group has at most {MEMBERS_MAX} members")]
     TooManyMembers,
-    /// A voter cannot be made a learner: it is removed first.
-    #[error("{0} votes: remove it before it learns")]
+    /// A voter must be removed before it can become a learner.
+    #[error("{0} is a voter: remove it before adding it as a learner")]
     AlreadyVoter(MemberId),
 }
 
 impl Membership {
-    /// The membership one step on; its id is the next version.
+    /// Returns the membership with `change` applied and the next version number.
     ///
     /// # Errors
-    /// [`ChangeRefused`], for what makes no sense of this membership.
+    /// Returns [`ChangeRefused`] if the change is not valid for this membership.
     pub fn with_change(&self, change: MemberChange) -> Result<Membership, ChangeRefused> {
         let mut next = self.clone();
         next.id.version += 1;
@@ -60,14 +60,14 @@ impl Membership {
 }
 
 impl Raft {
-    /// The members after this change, if it may begin now.
+    /// Returns the membership that would result from `change`, if the change may start now.
     ///
-    /// The present members must be on disk at a majority of them in this term, so that whoever still has older ones can win no election; and
-    /// a majority of them must hold all that is committed, something of this term included, so that what an older majority has committed is
-    /// not lost to a newer one.
+    /// A majority of the current voters must have saved the current membership in this term, so that a member with an
+    /// older one cannot win an election. A majority must also hold everything that is committed, including a record of
+    /// this term, so that a new majority cannot lose what an older one committed.
     ///
     /// # Errors
-    /// [`ChangeRefused`].
+    /// Returns [`ChangeRefused`] if the change is invalid or cannot start now.
     pub fn check_change(&self, change: MemberChange) -> Result<Membership, ChangeRefused> {
         let State::Leader(leader_state) = &self.state else { return Err(ChangeRefused::NotLeader) };
         if leader_state.transfer.is_some() {
@@ -82,29 +82,30 @@ impl Raft {
         self.saved.membership.with_change(change)
     }
 
-    /// [`super::Event::Change`]: the new members count as soon as the leader has them on disk.
+    /// Handles [`super::Event::Change`]. The new membership takes effect as soon as the leader has it on disk.
     pub(super) fn change_membership(&mut self, change: MemberChange) {
         if let Ok(next) = self.check_change(change) {
             self.hard_state.membership = next;
         }
     }
 
-    /// Other members are on disk.
+    /// Puts a new membership into effect after it has been saved.
     pub(super) fn on_membership_saved(&mut self, now: Moment) {
         let membership = &self.saved.membership;
         let State::Leader(leader_state) = &mut self.state else {
-            // Whoever said yes to a pre-vote, said it to other members; and it may vote no more itself.
+            // Abandon any election: its pre-votes were granted for the old membership, and this member may no longer be
+            // a voter.
             return self.become_follower(now, self.leader);
         };
         let removed: Vec<MemberId> =
             leader_state.progress.keys().copied().filter(|member| !membership.contains(*member)).collect();
         for member in removed {
-            // Should it come back with another disk, nothing of what it had counts.
+            // Forget the member's progress, because it may rejoin with another disk.
             leader_state.progress.remove(&member);
             leader_state.leaving.insert(member);
         }
         leader_state.leaving.retain(|member| !membership.contains(*member));
-        // Not at the next heartbeat: until a majority has them, nothing can be changed.
+        // Send a heartbeat now, because no further change is possible until a majority has this membership.
         leader_state.heartbeat_at = now;
         leader_state.voters_since = now;
         self.tick_leader(now);

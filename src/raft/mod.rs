@@ -1,48 +1,57 @@
-//! Who leads a group of members, in which term, and what is committed. Pure, and keyed by byte offset.
+//! Raft consensus over byte offsets: decides a group's leader, term and commit offset. This module does no I/O.
 //!
 //! ```text
-//!                      hears nothing for an election time
+//!                      no heartbeat for an election timeout
 //!            +----------------------------------------------+
 //!            |                                              v
-//!   start -> Follower <--- refused, or a leader lives --- PreCandidate
+//!   start -> Follower <-- refused, or a leader is alive -- PreCandidate
 //!            ^  ^  |                                        | a majority would vote for it
 //!            |  |  +--- TakeOver from its leader ------+    v
-//!            |  +------ a higher term, or nobody wins -+- Candidate --- term and own vote on disk, then asks
+//!            |  +------ a higher term, or no winner ---+- Candidate --- saves term and own vote, then requests votes
 //!            |                                              | a majority has voted
-//!            +--- a higher term; no majority answers; ---  Leader
-//!                 handed over; broken disk
+//!            +--- a higher term; no majority responds; --  Leader
+//!                 leadership transfer; disk failure
 //!
-//!   Message, Saved, Opened, Matched, Durable ... --> handle --> Save, Send, Lead, Follow, Commit, Members
-//!   time ------------------------------------------> upkeep -->
+//!   Message, Saved, TermOpened, Matched, Durable ... --> handle --> Save, Send, Lead, Follow, Commit, Members
+//!   time ----------------------------------------------> tick ---->
 //! ```
 //!
-//! | Raft (Ongaro, Ousterhout 2014) | here | section |
+//! | Raft (Ongaro, Ousterhout 2014) | This implementation | Section |
 //! |---|---|---|
-//! | currentTerm, votedFor | [`HardState`], on disk before any answer ([`Action::Save`], [`Event::Saved`]) | 5.1, 5.2, figure 2 |
+//! | currentTerm, votedFor | [`HardState`], on disk before any response ([`Action::Save`], [`Event::Saved`]) | 5.1, 5.2, figure 2 |
 //! | log\[\], entry | the bytes of the commit log; the term of a byte is its epoch's number (`replication::epochs`) | 5.3 |
 //! | lastLogIndex, lastLogTerm | [`LogEnd`]: epoch of the last byte, written end | 5.4.1 |
 //! | RequestVote: term, candidateId, lastLog... | [`Message::Vote`], its sender, [`LogEnd`] | 5.2, 5.4.1 |
-//! | AppendEntries: entries, prevLog... | the HA link: its greeting compares epochs and cuts back, frames carry bytes | 5.3 |
+//! | AppendEntries: entries, prevLog... | the HA link: its handshake compares epochs and truncates, frames carry bytes | 5.3 |
 //! | AppendEntries: empty, leaderCommit | [`Message::Heartbeat`] | 5.2, 5.3 |
-//! | nextIndex\[\] | the position of the link's sender | 5.3 |
-//! | matchIndex\[\] | [`Event::Matched`], only of links of the own term | 5.3, 5.4.2 |
+//! | nextIndex\[\] | the offset of the link's sender | 5.3 |
+//! | matchIndex\[\] | [`Event::Matched`], only from links of the current term | 5.3, 5.4.2 |
 //! | commitIndex | [`Action::Commit`]: `commit.rs` | 5.3, 5.4.2 |
 //! | lastApplied | the store's dispatch, below the commit offset | 5.3 |
-//! | no-op at the begin of a term | the marker, [`Event::TermOpened`] | 8 |
+//! | no-op at the start of a term | the marker, [`Event::TermOpened`] | 8 |
 //! | pre-vote; leader steps down without a quorum | `election.rs`; `lease.rs` | thesis 9.6; 6.2 |
 //! | leadership transfer, TimeoutNow | [`Event::Transfer`], [`Message::TakeOver`]: `transfer.rs` | thesis 3.10 |
 //! | learner (non-voting member) | [`Membership::learners`] | thesis 4.2.1 |
-//! | a disk that keeps what it was given | not taken for granted: `doubt.rs` | 5.1 |
-//! | one server at a time (C-old, C-new) | [`Event::Change`]: `change.rs`, without a record in the log | thesis 4.1 |
+//! | stable storage | not assumed: `log_loss.rs` | 5.1 |
+//! | one server at a time (C-old, C-new) | [`Event::Change`]: `membership_change.rs`, without a log record | thesis 4.1 |
 //!
-//! The log is bytes in Java's format, so memberships are not in it. They are kept beside it and spread on their own, newest first by (term,
-//! version), as MongoDB does it (Schultz, Dardik, Tripakis: Design and Analysis of a Logless Dynamic Reconfiguration Protocol, 2021): a voter
-//! votes only for one whose membership is at least as new as its own; a new leader writes its membership again with its term; a change needs
-//! the present membership on disk at a majority, and everything committed held by a majority of it, something of the own term included.
+//! The log has Java's format, so it cannot hold membership records. The membership is stored beside the log and
+//! propagated separately, ordered by (term, version), as in MongoDB (Schultz, Dardik, Tripakis: Design and Analysis of
+//! a Logless Dynamic Reconfiguration Protocol, 2021):
+//! - A voter votes only for a candidate whose membership is at least as new as its own.
+//! - A new leader saves its membership again with its own term.
+//! - A change requires that a majority has the current membership on disk and holds everything that is committed,
+//!   including a record of the leader's term.
 //!
-//! Invariants: a term has one leader; a promise is said after it is on disk; a leader commits only through bytes of its own term; the commit offset
-//! never goes back; the word of a member that may have lost bytes elects nobody unless all voters agree; no two members may accept writes at one time, as long as clocks differ by less than 5 % each.
-//! Must not know: brokers, stores, sockets. Time and chance come from outside.
+//! Invariants:
+//! - A term has one leader.
+//! - A vote or other promise is sent only after it is on disk.
+//! - A leader commits older bytes only by committing bytes of its own term.
+//! - The commit offset never decreases.
+//! - The vote of a member that may have lost data counts only if all voters agree.
+//! - No two members may accept writes at the same time, provided that each clock drifts by less than 5 %.
+//!
+//! This module must not depend on brokers, stores or sockets. The caller supplies the time and the random seed.
 
 mod commit;
 mod core;

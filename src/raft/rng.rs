@@ -1,6 +1,7 @@
-//! Chance, repeatable.
+//! Seeded random number generator for election timeouts.
 
-/// SplitMix64 (Steele, Lea, Flood 2014): enough to keep two members from standing at the same time for ever.
+/// The SplitMix64 generator (Steele, Lea, Flood 2014). It is good enough to keep two members from always starting
+/// elections at the same time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SplitMix64(pub(super) u64);
 
@@ -13,7 +14,7 @@ impl SplitMix64 {
         mixed ^ (mixed >> 31)
     }
 
-    /// Milliseconds from `min` to `max`, both included; `min` if that is the greater one.
+    /// Returns a random number of milliseconds in `min..=max`, or `min` if it exceeds `max`.
     pub(super) fn between(&mut self, min: i64, max: i64) -> i64 {
         let span = u64::try_from(max.saturating_sub(min)).unwrap_or(0).saturating_add(1);
         min.saturating_add(i64::try_from(self.next() % span).unwrap_or(0))

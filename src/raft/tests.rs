@@ -1,11 +1,11 @@
-//! One member at a time, word for word.
+//! Unit tests that check the exact responses and actions of a single Raft member.
 
 use super::*;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 const LOG: LogEnd = LogEnd { epoch: Term(2), end: PhysicalOffset(100) };
 
-/// Member 0 of three, in term 2, at a time when it is bound to nobody.
+/// Returns member 0 of three in term 2. It started long ago, so it is free to vote at time 0.
 fn member() -> Raft {
     let membership = Membership::initial([MemberId(0), MemberId(1), MemberId(2)]);
     let hard_state = HardState { term: Term(2), membership, ..HardState::default() };
@@ -18,7 +18,7 @@ fn handle(raft: &mut Raft, now: i64, event: Event) -> Vec<Action> {
     actions
 }
 
-/// What it answers another member, all that must be saved saved.
+/// Delivers a message, completes every resulting save, and returns the responses to the sender.
 fn responses(raft: &mut Raft, now: i64, from: u32, message: Message) -> Vec<Message> {
     let mut pending = vec![Event::Message { from: MemberId(from), message }];
     let mut responses = Vec::new();
@@ -108,7 +108,7 @@ fn a_pre_vote_changes_nothing() {
 fn a_follower_commits_only_what_matches_the_leader() {
     let mut raft = member();
     responses(&mut raft, 0, 1, heartbeat(2, 80));
-    assert_eq!(raft.committed(), PhysicalOffset(0), "nobody has compared the logs yet");
+    assert_eq!(raft.committed(), PhysicalOffset(0), "the logs have not been compared yet");
     let matched = |term, end| Event::Matched { member: MemberId(0), term: Term(term), end: PhysicalOffset(end) };
     assert_eq!(handle(&mut raft, 0, matched(1, 100)), []);
     assert_eq!(handle(&mut raft, 0, matched(2, 60)), [Action::Commit { end: PhysicalOffset(60) }]);
@@ -138,7 +138,7 @@ fn a_sole_voter_leads_at_once() {
     let mut raft = Raft::new(Options::default(), MemberId(0), hard_state.clone(), PhysicalOffset(0), Moment(50), 1);
     let mut actions = Vec::new();
     raft.tick(raft.next_deadline(), LOG, &mut actions);
-    // Its log has epochs up to 2, of a time without a group.
+    // The log has epochs up to 2 from before the group existed, so the first term is 3.
     let elected = HardState { term: Term(3), voted_for: Some(MemberId(0)), ..hard_state };
     let follow = Action::Follow { term: Term(3), leader: None };
     assert_eq!(actions, [follow, Action::Save { hard_state: elected.clone() }]);
@@ -153,7 +153,7 @@ fn a_sole_voter_leads_at_once() {
     assert_eq!(durable, [Action::Commit { end: PhysicalOffset(100) }]);
 }
 
-/// Nothing binds a member that was in no term yet. What it does not know is whether another one brings the log of a master.
+/// A new member has made no promises, but it cannot know whether another member brings a former master's log.
 #[test]
 fn a_new_group_needs_all_voters_until_the_bootstrap_timeout() {
     let check = |at: i64, log: LogEnd, granting: &[u32], expected: Role| {
@@ -185,7 +185,7 @@ fn a_leader_detects_lagging_followers() {
     responses(&mut raft, now.0, 1, Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership });
     responses(&mut raft, now.0, 1, Message::VoteAnswer { term: Term(3), granted: true });
     assert_eq!(raft.role(), Role::Leader);
-    assert!(!raft.has_lagging_follower(now, LOG.end), "nobody has answered");
+    assert!(!raft.has_lagging_follower(now, LOG.end), "no follower has responded yet");
     let membership = raft.membership().id;
     let message = Message::HeartbeatAnswer { term: Term(3), sent: now, membership, has_room: true };
     responses(&mut raft, now.0, 2, message);
@@ -213,14 +213,14 @@ fn an_added_voter_gets_an_election_timeout_to_respond() {
     let pending = handle(&mut raft, 60_000, Event::Change { change: MemberChange::AddVoter(MemberId(1)) });
     save_all(&mut raft, 60_000, pending);
     assert_eq!((raft.role(), raft.membership().voters.len()), (Role::Leader, 2));
-    assert!(!raft.may_accept_writes(Moment(60_000)), "the second has promised nothing yet");
+    assert!(!raft.may_accept_writes(Moment(60_000)), "the new voter has not acknowledged a heartbeat yet");
     raft.tick(Moment(60_999), LOG, &mut Vec::new());
     assert_eq!(raft.role(), Role::Leader);
     raft.tick(Moment(61_000), LOG, &mut Vec::new());
     assert_eq!(raft.role(), Role::Follower);
 }
 
-/// Member 0 of three, which had a leader and may have lost bytes since; it began at 0.
+/// Returns member 0 of three, started at time 0. It once had a leader and may have lost data since.
 fn member_with_log_loss(log_loss: SuspectedLogLoss) -> Raft {
     let mut hard_state = HardState {
         term: Term(2),
@@ -232,7 +232,7 @@ fn member_with_log_loss(log_loss: SuspectedLogLoss) -> Raft {
     Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1)
 }
 
-/// The vote is on disk and binds it, but counts only when all have voted so.
+/// The vote is saved and binding, but counts only if all voters agree.
 #[test]
 fn a_member_with_suspected_log_loss_votes_conditionally() {
     let check = |log_loss: SuspectedLogLoss, at: i64, is_trusted: bool| {
@@ -261,7 +261,7 @@ fn a_member_with_suspected_log_loss_votes_conditionally() {
     };
     check(SuspectedLogLoss::Tail, 1_000, false);
     check(SuspectedLogLoss::Tail, 39_999, false);
-    // A majority has lost its power, and the rest does not come.
+    // By now a majority is assumed to have lost power, and the other voters may never return.
     check(SuspectedLogLoss::Tail, 40_000, true);
     check(SuspectedLogLoss::Unknown, 1_000_000, false);
 }
@@ -285,7 +285,7 @@ fn conditional_votes_count_only_when_unanimous() {
             }
         };
         for term in [2, 3] {
-            // Nobody votes before it stands.
+            // Votes are delivered only if the member has become a candidate.
             if raft.term() != Term(term) {
                 continue;
             }
@@ -328,7 +328,10 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
         });
         saves.is_some_and(|hard_state| hard_state.suspected_log_loss.is_none())
     };
-    assert!(!clears_log_loss(durable(100)) && !clears_log_loss(matched(100)), "nobody has said how much there is");
+    assert!(
+        !clears_log_loss(durable(100)) && !clears_log_loss(matched(100)),
+        "the leader's end offset is not known yet"
+    );
     assert!(!clears_log_loss(Event::Following { term: Term(1), end: PhysicalOffset(50) }));
     assert!(
         !clears_log_loss(Event::Following { term: Term(2), end: PhysicalOffset(90) }) || !clears_log_loss(durable(80))
@@ -337,14 +340,19 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
     responses(&mut raft, 0, 1, heartbeat(2, 0));
     handle(&mut raft, 0, Event::Following { term: Term(2), end: PhysicalOffset(90) });
     for event in [matched(100), durable(80), matched(89), durable(100)] {
-        assert_eq!(handle(&mut raft, 0, event), [], "not before all of it is here and safe");
+        assert_eq!(
+            handle(&mut raft, 0, event),
+            [],
+            "the log loss stays until the whole target is replicated and durable"
+        );
     }
     assert!(
         matches!(&handle(&mut raft, 0, matched(90))[..], [Action::Save { hard_state }] if hard_state.suspected_log_loss.is_none())
     );
 }
 
-/// Its disk is new: a leader that lives by its former word must end before it is followed.
+/// The member has a new disk. A leader that depends on the member's earlier responses must step down before the member
+/// follows any leader.
 #[test]
 fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
     let hard_state = HardState {
@@ -356,7 +364,7 @@ fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
     let mut raft = new();
     assert_eq!(responses(&mut raft, 9_999, 1, heartbeat(2, 0)), vec![]);
     assert_eq!(responses(&mut raft, 10_000, 1, heartbeat(2, 0)).len(), 1);
-    // It has a part in that term: nothing of it is forgotten.
+    // The member has voted in this term with its new disk, so it has lost no state of the term.
     let mut raft = new();
     responses(&mut raft, 10, 1, vote(3, 2, 100, false));
     assert_eq!(responses(&mut raft, 20, 1, heartbeat(3, 0)).len(), 1);
@@ -372,7 +380,7 @@ fn a_slow_vote_counts_unless_the_candidate_stalled() {
         let Some(Action::Save { hard_state }) =
             handle(&mut raft, 0, Event::Message { from: MemberId(1), message }).pop()
         else {
-            panic!("it stands");
+            panic!("expected the member to become a candidate");
         };
         handle(&mut raft, 1_000, Event::Saved { hard_state });
         (1_000..=2_000).step_by(step).for_each(|now| raft.tick(Moment(now), LOG, &mut Vec::new()));

@@ -1,43 +1,45 @@
-//! Handing over: writes are closed, the successor catches up, then it is told to stand.
+//! Leadership transfer: the leader stops accepting writes, waits for the successor to catch up, and tells it to start
+//! an election.
 
 use super::core::State;
 use super::{LogEnd, MemberId, Message, Progress, Raft};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// A transfer that is under way. While there is one no write is taken.
+/// A leadership transfer in progress. No write is accepted meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Transfer {
     pub(super) to: MemberId,
     pub(super) deadline: Moment,
-    /// It was told to stand, and voters will not look at this leader's lease: this leader never takes a write again in its term.
+    /// Whether the successor has been told to start an election. Voters then disregard this leader's lease, so it must
+    /// not accept another write in its term.
     pub(super) is_take_over_sent: bool,
 }
 
-/// Why leadership cannot be handed over now.
+/// The reason why a leadership transfer is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferRefused {
-    /// Ask the leader.
-    #[error("this member does not lead")]
+    /// Only the leader can transfer leadership.
+    #[error("this member is not the leader")]
     NotLeader,
-    /// It is under way.
-    #[error("the leader hands over already")]
+    /// Another transfer is in progress.
+    #[error("a leadership transfer is already in progress")]
     Transferring,
-    /// To itself.
-    #[error("that member leads already")]
+    /// The target is the leader itself.
+    #[error("that member is already the leader")]
     AlreadyLeader,
-    /// A learner or a stranger.
-    #[error("that member does not vote")]
+    /// The target is a learner or is not a member.
+    #[error("that member is not a voter")]
     NotVoter,
-    /// It has answered no heartbeat for the time of a lease.
-    #[error("that member does not answer")]
+    /// The target has acknowledged no heartbeat within the lease duration.
+    #[error("that member does not respond")]
     Unresponsive,
 }
 
 impl Raft {
-    /// Whether leadership may be handed to that member now.
+    /// Checks whether leadership may be transferred to `to` now.
     ///
     /// # Errors
-    /// [`TransferRefused`].
+    /// Returns [`TransferRefused`] if it may not.
     pub fn check_transfer(&self, now: Moment, to: MemberId) -> Result<(), TransferRefused> {
         let State::Leader(leader_state) = &self.state else { return Err(TransferRefused::NotLeader) };
         if leader_state.transfer.is_some() {
@@ -59,13 +61,14 @@ impl Raft {
         progress.acked_heartbeat.is_some_and(|acked_at| now.since(acked_at) < self.options.lease_millis())
     }
 
-    /// Whether a member that answers this leader lacks something below `end`. One that has only begun to copy elects nobody when the leader is gone.
+    /// Returns whether a responsive follower lacks data below `end`. This matters because a member that is still
+    /// catching up cannot help to elect a leader once this one is gone.
     #[must_use]
     pub fn has_lagging_follower(&self, now: Moment, end: PhysicalOffset) -> bool {
         self.progress().any(|(_, progress)| progress.matched < end && self.is_responsive(now, progress))
     }
 
-    /// [`super::Event::Transfer`].
+    /// Handles [`super::Event::Transfer`].
     pub(super) fn begin_transfer(&mut self, now: Moment, to: MemberId) {
         if self.check_transfer(now, to).is_ok() {
             self.set_transfer(now, to);
@@ -79,7 +82,8 @@ impl Raft {
         }
     }
 
-    /// A successor that has everything is told to stand. A leader that is no voter any more looks for one.
+    /// Tells a successor that has caught up to start an election. A leader that is no longer a voter first chooses a
+    /// successor.
     pub(super) fn advance_transfer(&mut self, now: Moment, log: LogEnd) {
         let State::Leader(leader_state) = &self.state else { return };
         if leader_state.transfer.is_none() && !self.is_voter() && self.is_membership_installed(leader_state) {
@@ -97,8 +101,8 @@ impl Raft {
         }
     }
 
-    /// The time limit: a successor that did not catch up is given up. One that was told to stand may win yet, so this leader takes no
-    /// more writes and follows whoever is elected.
+    /// Enforces the transfer's deadline. If the successor has not caught up, the transfer is abandoned. If it was
+    /// already told to start an election it may still win, so this leader steps down.
     pub(super) fn tick_transfer(&mut self, now: Moment) {
         let is_voter = self.is_voter();
         let State::Leader(leader_state) = &mut self.state else { return };
@@ -109,7 +113,8 @@ impl Raft {
         leader_state.transfer = None;
     }
 
-    /// A lost word costs a heartbeat.
+    /// Sends `TakeOver` if the successor has caught up. It is repeated with every heartbeat, so a lost message costs
+    /// one heartbeat interval.
     pub(super) fn send_take_over(&mut self) {
         let State::Leader(leader_state) = &self.state else { return };
         if let Some(Transfer { to, is_take_over_sent: true, .. }) = leader_state.transfer {
@@ -117,7 +122,7 @@ impl Raft {
         }
     }
 
-    /// Without waiting for anything: the disk is broken.
+    /// Tells the most advanced voter to take over without waiting for it to catch up. Used when the disk has failed.
     pub(super) fn transfer_immediately(&mut self) {
         if matches!(self.state, State::Leader(_))
             && let Some(to) = self.most_advanced_voter()
@@ -126,7 +131,7 @@ impl Raft {
         }
     }
 
-    /// The other voter that has most.
+    /// Returns the other voter that has replicated the most.
     fn most_advanced_voter(&self) -> Option<MemberId> {
         let State::Leader(leader_state) = &self.state else { return None };
         let voters = &self.saved.membership.voters;

@@ -1,17 +1,17 @@
-//! Signs of life that a connection's task leaves for the sweep; nothing is ordered by them.
+//! Activity indicators that a connection's task updates for the periodic timeout sweep. They synchronize no other data.
 
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
 #[derive(Debug, Default)]
 pub(super) struct Activity {
-    /// Grows with every read and write that moved bytes.
+    /// Incremented by every read and write that transferred bytes.
     pub(super) progress: AtomicU32,
-    /// Grows with every complete frame.
+    /// Incremented for every complete frame received.
     pub(super) frames: AtomicU32,
     /// Part of a frame has arrived.
     pub(super) in_frame: AtomicBool,
-    /// The socket takes no more bytes now.
+    /// The socket's send buffer is full.
     pub(super) blocked: AtomicBool,
-    /// It took none between the last two sweeps either.
+    /// The socket is blocked and made no progress between the last two sweeps.
     pub(super) stalled: AtomicBool,
 }

@@ -1,37 +1,38 @@
-//! Answers that are read from the store no faster than their peer takes them.
+//! Backpressure that limits store reads to the rate at which the peer receives the responses.
 //!
-//! How long the answer to a pull will be is known only when its messages have been read, and a consumer asks for all its queues at once. So whoever
-//! reads waits here until the peer has taken most of what it got before; requests that wait hold no more than their own bytes.
+//! The size of a pull response is known only after its messages have been read, and a consumer pulls all its queues at
+//! once. A store read therefore waits here until the peer has received most of its earlier responses. A waiting request
+//! holds only its own bytes.
 
 use std::collections::VecDeque;
 
 use super::budget::Budget;
 use crate::env::mailbox::oneshot;
 
-/// What an answer brings at least, as far as it is not known better: so many reads of one peer may wait for the disk at a time.
+/// Minimum estimate of a response's size. It bounds the number of concurrent store reads for one peer.
 const RESPONSE_ESTIMATE_MIN: usize = 64 * 1024;
 
-/// The reads for one peer.
+/// Throttles the store reads for one peer.
 #[derive(Debug)]
 pub(super) struct ReadThrottle {
-    /// Begun, with an answer that is not there yet.
+    /// The number of reads in progress.
     in_flight: usize,
-    /// Taken from the budget for their answers.
+    /// Bytes reserved from the budget for the reads in progress.
     reserved: usize,
     /// Taken from the budget for responses that were read and are not in the outbox yet.
     charged: usize,
-    /// What the next one probably brings: as much as the last one did.
+    /// The estimated size of the next response, taken from the previous one.
     expected: usize,
-    /// In the order in which they came.
+    /// Waiting reads, in order of arrival.
     waiters: VecDeque<oneshot::Sender<()>>,
 }
 
-/// What a peer may hold.
+/// The limits on the response bytes held for a peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadLimits<'b> {
-    /// Bytes above which nothing more is read for it.
+    /// No further reads start for a peer that holds this many bytes.
     pub(super) per_peer: usize,
-    /// Of all peers together. Each may have as much as it leaves to others.
+    /// The budget of all peers. A peer may hold at most as much as remains available to the others.
     pub(super) shared: &'b Budget,
 }
 
@@ -39,9 +40,9 @@ pub(super) struct ReadLimits<'b> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadPermission {
     Granted,
-    /// The peer has to read first.
+    /// The peer must first receive its queued responses.
     WaitForPeer,
-    /// Other peers have to.
+    /// Other peers must first release bytes of the shared budget.
     WaitForOthers,
 }
 
@@ -58,7 +59,7 @@ impl Default for ReadThrottle {
 }
 
 impl ReadThrottle {
-    /// Decides for a peer for which `queued` bytes wait to be written.
+    /// Returns whether a read may begin for a peer that has `queued` bytes waiting to be written.
     pub(super) fn permission(&self, queued: usize, limits: ReadLimits<'_>) -> ReadPermission {
         let (held, available) = (queued + self.reserved + self.charged, limits.shared.available());
         if held >= limits.per_peer {
@@ -70,7 +71,7 @@ impl ReadThrottle {
         }
     }
 
-    /// Begins a read if it need not wait for its turn.
+    /// Begins a read if it need not wait. Returns whether it did.
     pub(super) fn try_begin(&mut self, queued: usize, limits: ReadLimits<'_>) -> bool {
         let is_granted = self.waiters.is_empty() && self.permission(queued, limits) == ReadPermission::Granted;
         if is_granted {
@@ -79,7 +80,7 @@ impl ReadThrottle {
         is_granted
     }
 
-    /// Begins a read, or has it wait for its turn.
+    /// Begins a read and returns `None`, or queues it and returns a receiver that fires when it may begin.
     pub(super) fn begin(&mut self, queued: usize, limits: ReadLimits<'_>) -> Option<oneshot::Receiver<()>> {
         if self.try_begin(queued, limits) {
             return None;
@@ -89,7 +90,7 @@ impl ReadThrottle {
         Some(receiver)
     }
 
-    /// The reads whose turn it is now; they are to be told.
+    /// Begins the waiting reads that may now proceed and returns their senders, which the caller must notify.
     pub(super) fn grant_waiting(&mut self, queued: usize, limits: ReadLimits<'_>) -> Vec<oneshot::Sender<()>> {
         let mut granted = Vec::new();
         while !self.waiters.is_empty() && self.permission(queued, limits) == ReadPermission::Granted {
@@ -105,7 +106,8 @@ impl ReadThrottle {
         limits.shared.acquire(self.expected);
     }
 
-    /// A read has ended, with an answer of so many bytes if it brought one, which takes its own bytes.
+    /// Ends a read and releases its reservation. `bytes_read` is the size of the response, if any, which is accounted
+    /// for separately.
     pub(super) fn end(&mut self, bytes_read: Option<usize>, shared: &Budget) {
         let reserved = self.reserved / self.in_flight;
         self.in_flight -= 1;
@@ -134,7 +136,7 @@ impl ReadThrottle {
         !self.waiters.is_empty()
     }
 
-    /// The peer has gone, and with it whoever waits.
+    /// Cancels all waiting reads after the peer has disconnected.
     pub(super) fn close(&mut self) {
         self.waiters = VecDeque::new();
     }
@@ -146,14 +148,15 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// A peer asks for 40 answers at once and takes one after the other; returns the most bytes that waited for it.
+    /// Simulates a peer that requests 40 responses at once and receives them one by one. Returns the peak of queued
+    /// bytes.
     fn check(response_bytes: usize, limit: usize) -> usize {
         let budget = Budget::new(limit);
         let limits = ReadLimits { per_peer: MIB, shared: &budget };
         let (mut throttle, mut queued, mut peak) = (ReadThrottle::default(), 0, 0);
         let mut grants: Vec<_> = (0..40).map(|_| throttle.begin(queued, limits)).collect();
         for _ in 0..40 {
-            // All reads that may, bring their answers; then the peer takes one.
+            // All granted reads complete, and then the peer receives one response.
             grants.retain_mut(|grant| {
                 let is_granted = grant.as_mut().is_none_or(|grant| grant.try_recv().is_ok());
                 if is_granted {
@@ -164,7 +167,7 @@ mod tests {
                 !is_granted
             });
             peak = peak.max(queued);
-            assert!(queued > 0, "nobody may read, and nothing is there to take");
+            assert!(queued > 0, "deadlock: no read is granted and no response is queued");
             queued -= response_bytes;
             budget.release(response_bytes);
             throttle.grant_waiting(queued, limits).into_iter().for_each(|grant| grant.send(()).unwrap());
@@ -176,7 +179,7 @@ mod tests {
     #[test]
     fn reads_are_throttled_to_the_speed_of_the_peer() {
         assert_eq!(check(64 << 10, 64 * MIB), MIB);
-        // Nobody knew how long they are when the first sixteen were read.
+        // The first sixteen reads start before the response size is known.
         assert_eq!(check(4 * MIB, 64 * MIB), 16 * 4 * MIB);
         assert_eq!(check(64 << 10, 256 << 10), 3 * (64 << 10));
     }

@@ -1,4 +1,4 @@
-//! A number of bytes that all connections share.
+//! Memory budgets shared by all connections.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -7,15 +7,15 @@ use std::task::Waker;
 
 use super::ConnectionId;
 
-/// Bytes in use against a limit. Connections that must wait leave their waker and are woken when bytes come back.
+/// Tracks bytes in use against a limit. Waiting connections register a waker and are woken when bytes are released.
 #[derive(Debug)]
 pub(super) struct Budget {
     used: AtomicUsize,
     limit: usize,
     has_waiters: AtomicBool,
-    /// Those who wait are woken when so many bytes have come back, or all.
+    /// Waiters are woken when this many bytes have been released, or when usage drops to zero.
     wake_after: usize,
-    /// Bytes that have come back since.
+    /// Bytes released since the last wakeup.
     returned: AtomicUsize,
     /// At most one waker per connection, so bounded by the number of connections.
     waiters: Mutex<HashMap<ConnectionId, Waker>>,
@@ -33,18 +33,18 @@ impl Budget {
         }
     }
 
-    /// For bytes that always come back soon, and to many who wait: they are not all woken for each piece. [`Budget::wake_waiters`] is to be called
-    /// now and then, for who needs less than a step.
+    /// Creates a budget that wakes its waiters only after 1/256 of the limit has been released, which suits short-lived
+    /// bytes with many waiters. Call [`Budget::wake_waiters`] periodically for waiters that need less than that.
     pub(super) fn with_batched_wakeups(limit: usize) -> Budget {
         Budget { wake_after: limit / 256, ..Budget::new(limit) }
     }
 
-    /// Takes `bytes` that are already there; may pass the limit.
+    /// Accounts for `bytes` that are already in memory; this may exceed the limit.
     pub(super) fn acquire(&self, bytes: usize) {
         self.used.fetch_add(bytes, Ordering::SeqCst);
     }
 
-    /// Takes `bytes` if they fit.
+    /// Acquires `bytes` if they fit within the limit.
     pub(super) fn try_acquire(&self, bytes: usize) -> bool {
         let acquired = self.used.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |used| {
             used.checked_add(bytes).filter(|sum| *sum <= self.limit)
@@ -54,7 +54,7 @@ impl Budget {
 
     pub(super) fn release(&self, bytes: usize) {
         let before = self.used.fetch_sub(bytes, Ordering::SeqCst);
-        assert!(before >= bytes, "{bytes} bytes come back, {before} were taken");
+        assert!(before >= bytes, "released {bytes} bytes, but only {before} were acquired");
         if self.has_waiters.load(Ordering::SeqCst) && before - bytes < self.limit {
             let returned = self.returned.fetch_add(bytes, Ordering::SeqCst) + bytes;
             if returned >= self.wake_after || before == bytes {
@@ -79,26 +79,26 @@ impl Budget {
         self.used() > self.limit / 2
     }
 
-    /// Wakes the connection when bytes come back. The caller tries again after this call, so that bytes which came back
-    /// in between are not missed.
+    /// Registers a waker for when bytes are released. The caller must retry afterwards, so that it misses no release
+    /// that happened in between.
     pub(super) fn register_waiter(&self, connection: ConnectionId, waker: &Waker) {
         self.waiters.lock().unwrap_or_else(PoisonError::into_inner).insert(connection, waker.clone());
         self.has_waiters.store(true, Ordering::SeqCst);
     }
 
-    /// A closed connection waits for nothing.
+    /// Removes the waker of a closed connection.
     pub(super) fn remove_waiter(&self, connection: ConnectionId) {
         if self.has_waiters.load(Ordering::SeqCst) {
             self.waiters.lock().unwrap_or_else(PoisonError::into_inner).remove(&connection);
         }
     }
 
-    /// What is left for others when somebody takes `bytes` more; none when they do not fit.
+    /// Returns the bytes that would remain after acquiring `bytes`, or `None` if they do not fit.
     fn available_after(&self, bytes: usize) -> Option<usize> {
         self.available().checked_sub(bytes)
     }
 
-    /// Everybody who waits looks again.
+    /// Wakes all waiters so that they retry.
     pub(super) fn wake_waiters(&self) {
         if self.has_waiters.load(Ordering::SeqCst) {
             self.returned.store(0, Ordering::SeqCst);
@@ -118,10 +118,10 @@ impl Budget {
     }
 }
 
-/// How many times what it leaves to others a port may have.
+/// A port may hold at most this multiple of the bytes that remain available to other ports.
 const PORT_SHARE_RATIO: usize = 7;
 
-/// What the connections of one port take from a budget, so that they leave something to those of others.
+/// One port's view of a budget, which keeps its connections from starving those of other ports.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PortBudget<'b> {
     pub(super) budget: &'b Budget,
@@ -161,12 +161,12 @@ mod tests {
             let port_budget = PortBudget { budget: &budget, port_used: port };
             std::iter::repeat_with(|| port_budget.try_acquire(bytes)).take_while(|acquired| *acquired).count()
         };
-        // All that fits, but for an eighth; then the same of that.
+        // Each port gets seven eighths of what is still available.
         assert_eq!(ports.each_ref().map(|port| acquire(port, 2)), [56, 7, 1]);
         assert_eq!(budget.used(), 128);
         let first = PortBudget { budget: &budget, port_used: &ports[0] };
         first.release(112);
         assert!(!first.try_acquire(113));
-        assert!(first.try_acquire(112), "one that has nothing may have all there is");
+        assert!(first.try_acquire(112), "a port that holds nothing may take all available bytes");
     }
 }

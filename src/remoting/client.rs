@@ -1,4 +1,4 @@
-//! Outgoing connections: one per address, shared by all who call.
+//! Outgoing connections: one per address, shared by all callers.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,13 +20,13 @@ use crate::protocol::command::Command;
 /// Java: `connectTimeoutMillis` 3000.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// No new attempt for this long after a failed one; doubles up to the second value.
+/// Initial and maximum delay after a failed connection attempt; the delay doubles with each failure.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// Addresses that are remembered. They come from configuration and routes, so this is never reached by accident.
+/// Maximum number of remembered addresses. They come from configuration and routes, so normal use never reaches it.
 const PEERS_MAX: usize = 4096;
 
-/// Calls servers. Cloning is cheap; clones share the connections.
+/// A remoting client. Cloning is cheap; clones share the connections.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -43,11 +43,11 @@ struct Shared {
     peers: Mutex<HashMap<String, Arc<Peer>>>,
 }
 
-/// One address.
+/// The connection state for one address.
 #[derive(Default)]
 struct Peer {
     connection: Mutex<Option<Connection>>,
-    /// Held while connecting, so that one attempt serves all who wait for it.
+    /// Held while connecting, so that concurrent callers share one attempt.
     backoff: tokio::sync::Mutex<ConnectBackoff>,
 }
 
@@ -59,7 +59,7 @@ struct ConnectBackoff {
     last_error: String,
 }
 
-/// Answers no requests: what a server asks for is dropped, which tells it that nobody here does that.
+/// A service that drops every request from a server, which responds to it with an error.
 struct NoService;
 
 impl Service for NoService {
@@ -96,13 +96,14 @@ impl Client {
         Client { shared }
     }
 
-    /// What happens on all its connections.
+    /// Returns the counters for all connections of this client.
     #[must_use]
     pub fn counters(&self) -> &Arc<Counters> {
         &self.shared.counters
     }
 
-    /// Sends a request to `address` ("host:port") and waits for its answer; connects first if it must. `timeout` covers both.
+    /// Sends a request to `address` ("host:port") and waits for its response, connecting first if necessary. `timeout`
+    /// covers both.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -111,7 +112,7 @@ impl Client {
             Some(connection) => (connection, timeout),
             None => {
                 let started = self.shared.clock.monotonic();
-                // Rare, and would make the future of every call large.
+                // Boxed, because connecting is rare and would enlarge the future of every call.
                 let connection = Box::pin(self.connect_within(address, timeout)).await?;
                 (connection, timeout.saturating_sub(self.shared.clock.monotonic().saturating_sub(started)))
             }
@@ -120,10 +121,10 @@ impl Client {
         response.await
     }
 
-    /// Sends a request that wants no answer; connects first if it must.
+    /// Sends a oneway request, connecting first if necessary.
     ///
     /// # Errors
-    /// When there is no connection or no room; not when the peer loses it.
+    /// The connection cannot be established or its outbox is full. A request lost afterwards is not reported.
     pub async fn oneway(&self, address: &str, command: Command) -> Result<(), CallError> {
         let connection = self.connect(address).await?;
         Ok(connection.push(command)?)
@@ -140,7 +141,7 @@ impl Client {
         }
     }
 
-    /// A new connection that nobody shares, on behalf of a client at `from`; what the server asks for goes to `service`.
+    /// Opens a dedicated connection on behalf of a client at `from`. Requests from the server go to `service`.
     pub(crate) async fn connect_for(
         &self,
         address: &str,
@@ -158,7 +159,8 @@ impl Client {
         }
     }
 
-    /// Like [`Client::close`], and the next call tries at once, however often it has failed: for callers that pace themselves.
+    /// Like [`Client::close`], but also resets the backoff, so that the next call connects immediately. Intended for
+    /// callers with their own retry schedule.
     pub fn forget(&self, address: &str, reason: &'static str) {
         self.close(address, reason);
         self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
@@ -215,7 +217,7 @@ impl Client {
         Ok(Arc::clone(peers.entry(address.to_owned()).or_default()))
     }
 
-    /// Tries the addresses that a name stands for one after the other; those of this process need no socket.
+    /// Resolves `address` and tries each result in turn. Ports of this process are reached without a socket.
     async fn open(
         &self,
         address: &str,
@@ -224,7 +226,7 @@ impl Client {
     ) -> io::Result<Connection> {
         let mut last_error = io::Error::other("the name has no address");
         for address in lookup_host(address).await? {
-            // It has the address that a socket would have, and the port of none.
+            // A local connection uses the IP address that a socket would have, with port 0.
             let from = from.unwrap_or(SocketAddr::new(address.ip(), 0));
             if let Some(connected) = self.open_local(address, from, service) {
                 return connected;
@@ -237,12 +239,12 @@ impl Client {
         Err(last_error)
     }
 
-    /// Opens a connection to a port of this process without a socket; none when `to` is no such port. All else is as with a socket: requests that come
-    /// over it have `from` as their client's address, what the port asks for or tells goes to `service`, and [`Connection::close`] ends it. Each call
-    /// makes another one.
+    /// Opens a new connection to a port of this process without a socket, or returns `None` if `to` is not such a port.
+    /// It behaves like a socket connection: the server sees `from` as the client's address, requests from the server go
+    /// to `service`, and [`Connection::close`] ends it.
     ///
     /// # Errors
-    /// When too many connections are open, or this client has stopped.
+    /// Too many connections are open, or this client has stopped.
     pub fn open_local(
         &self,
         to: SocketAddr,

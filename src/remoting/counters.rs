@@ -1,8 +1,8 @@
-//! What happened on a port, as plain numbers that `observe` reads.
+//! Per-port connection and traffic counters, which `observe` exports as metrics.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Why a connection ended; the closed list.
+/// The reason why a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CloseReason {
     /// The peer closed it.
@@ -17,7 +17,7 @@ pub enum CloseReason {
     SlowPeer,
     /// The bytes were not a frame (also TLS or HTTP on this port).
     BadFrame,
-    /// The owner of the port or of the call asked for it.
+    /// The owner of the port or client closed it.
     Asked,
     /// The port stops.
     Stopped,
@@ -56,7 +56,7 @@ impl CloseReason {
     }
 }
 
-/// One port's numbers (or all outgoing connections'). They only grow, except `active`.
+/// Counters of one port, or of all outgoing connections of a client. All but `active` only increase.
 ///
 /// `frames_in / reads` and `frames_out / writes` show how well batching works.
 #[derive(Debug, Default)]
@@ -98,7 +98,7 @@ impl Counters {
     }
 }
 
-/// Statistics order nothing, so `Relaxed` is enough.
+/// Adds to a counter. `Relaxed` is enough, because statistics synchronize no other data.
 pub(super) fn add(counter: &AtomicU64, amount: usize) {
     counter.fetch_add(amount as u64, Ordering::Relaxed);
 }

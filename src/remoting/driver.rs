@@ -1,14 +1,14 @@
-//! The one task of a connection: reads, hands requests out, writes answers.
+//! The single task of a connection, which reads frames, dispatches requests and writes responses.
 //!
 //! ```text
-//!   turn ─> write ─> hand out / read ─> progress? ── yes ─> turn
-//!                                          └ no ─> park until the socket or the outbox has something
+//!   take work ─> write ─> dispatch / read ─> progress? ── yes ─> take work
+//!                                               └ no ─> park until the socket or the outbox is ready
 //! ```
 //!
-//! While the task sleeps, its socket is in the outbox, where whoever has an answer may write it.
+//! While the task is parked, its socket is stored in the outbox, so that a responder can write directly.
 //!
-//! One poll function instead of two tasks: a connection costs one task and one wake-up per batch, and "do not read while
-//! the peer does not read" is an `if`.
+//! One poll function is used instead of separate reader and writer tasks. A connection then costs one task and one
+//! wakeup per batch, and pausing reads while the peer does not read is a simple condition.
 
 use std::io;
 use std::sync::Arc;
@@ -27,33 +27,33 @@ use crate::env::{Permit, Stream};
 use crate::protocol::command::Command;
 use crate::protocol::frame::FrameError;
 
-/// Frames handed out before answers that are ready are written: a peer that asks for much and reads nothing is noticed
-/// after this many answers, not after all it asked for.
+/// Maximum number of frames dispatched before ready responses are written. A peer that sends many requests but never
+/// reads is thus detected after this many responses.
 const DISPATCH_BATCH_MAX: u32 = 64;
 
-/// A connection's task. However it ends, dropping it tells everybody who waits.
+/// A connection's task. Dropping it, for any reason, notifies everything that waits on the connection.
 pub(super) struct Driver {
-    /// It is in the outbox while this task sleeps.
+    /// `None` while the task is parked and the socket is in the outbox.
     socket: Option<Box<BufferedSocket>>,
     connection: Connection,
     service: Arc<dyn Service>,
     inbound: Inbound,
-    /// Weight written since the last turn.
+    /// Weight (accounted bytes) of the commands written since the task last took work.
     written: usize,
     reason: CloseReason,
     _registration: OpenSetGuard,
     _permit: Permit,
 }
 
-/// Where reading stands.
+/// The result of an attempt to read and dispatch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadState {
     Progress,
-    /// The socket has nothing; it wakes the task.
+    /// No data is available; the socket wakes the task when there is.
     Empty,
     /// Too many requests in flight; the outbox wakes the task.
     InflightLimit,
-    /// Somebody else wakes the task: the socket when it takes bytes again, or the budget.
+    /// Reading is paused until the socket becomes writable or the budget has capacity.
     Paused,
 }
 
@@ -76,7 +76,7 @@ impl Driver {
             service,
             inbound: Inbound::default(),
             written: 0,
-            // What it is if nothing else is said: the task was dropped or it panicked.
+            // This stays the reason if the task is dropped or panics before `run` completes.
             reason: CloseReason::Panicked,
         })
     }
@@ -94,7 +94,7 @@ impl Driver {
         loop {
             let mut work = self.connection.take_work(std::mem::take(&mut self.written), &mut self.socket);
             for grant in work.granted_reads.drain(..) {
-                // Its task ends with the process only.
+                // The waiting task can be gone only if the process is stopping.
                 let _gone = grant.send(());
             }
             if let Some(reason) = work.closing.or(work.drained.then_some(CloseReason::Stopped)) {
@@ -108,7 +108,7 @@ impl Driver {
         }
     }
 
-    /// One turn; `false` when there is nothing to do but wait.
+    /// Runs one iteration of writing and reading. Returns `false` if the task has parked.
     fn step(&mut self, context: &mut Context<'_>, work: OutboxWork) -> Result<bool, CloseReason> {
         let OutboxWork { commands, queued_bytes, draining, .. } = work;
         owned_socket(&mut self.socket)?.outbound.append(commands, self.connection.counters());
@@ -128,7 +128,7 @@ impl Driver {
         Ok(!self.connection.park(context.waker(), park, &mut self.socket))
     }
 
-    /// Returns whether the socket is full.
+    /// Flushes pending output. Returns whether the socket is full.
     fn write(&mut self, context: &mut Context<'_>) -> Result<bool, CloseReason> {
         let BufferedSocket { stream, outbound } = owned_socket(&mut self.socket)?;
         if outbound.is_empty() {
@@ -146,7 +146,7 @@ impl Driver {
         }
     }
 
-    /// Hands out what is there; reads when that is less than a frame.
+    /// Dispatches buffered frames, and reads from the socket when no complete frame is left.
     fn read(&mut self, context: &mut Context<'_>) -> Result<ReadState, CloseReason> {
         if !self.inbound.is_empty() {
             let read_state = self.dispatch_frames(context)?;
@@ -159,7 +159,7 @@ impl Driver {
         let mut read = self.inbound.poll_read(context, stream, self.connection.partial_budget());
         if let Poll::Ready(Ok(ReadOutcome::NoMemory)) = read {
             transport.partial.register_waiter(self.connection.id(), context.waker());
-            // Bytes may have come back just before the waker was left.
+            // Bytes may have been released just before the waker was registered.
             read = self.inbound.poll_read(context, stream, self.connection.partial_budget());
         }
         match read {
@@ -167,7 +167,7 @@ impl Driver {
             Poll::Ready(Err(error)) => Err(self.io_error("read", &error)),
             Poll::Ready(Ok(ReadOutcome::Eof)) => Err(CloseReason::Peer),
             Poll::Ready(Ok(ReadOutcome::NoMemory)) => {
-                // While it waits for memory the peer is not the slow one.
+                // Time spent waiting for memory must not count toward the peer's slow-frame timeout.
                 self.connection.activity().in_frame.store(false, Ordering::Relaxed);
                 Ok(ReadState::Paused)
             }
@@ -182,7 +182,7 @@ impl Driver {
         }
     }
 
-    /// Gives complete frames to the service while there is room. `Empty`: less than a frame is left.
+    /// Passes complete frames to the service while there is capacity. Returns `Empty` when no complete frame is left.
     fn dispatch_frames(&mut self, context: &mut Context<'_>) -> Result<ReadState, CloseReason> {
         let mut dispatched = 0;
         let read_state = loop {
@@ -195,7 +195,7 @@ impl Driver {
             let requests = &self.connection.transport().requests;
             if requests.is_exhausted() {
                 requests.register_waiter(self.connection.id(), context.waker());
-                // Bytes may have come back just before the waker was left.
+                // Bytes may have been released just before the waker was registered.
                 if requests.is_exhausted() {
                     break ReadState::Paused;
                 }
@@ -225,13 +225,13 @@ impl Driver {
         CloseReason::Io
     }
 
-    /// One line that says what it probably was and what to do.
+    /// Logs a decode error, rate limited, with its probable cause and remedy.
     fn on_decode_error(&self, error: &DecodeError) -> CloseReason {
         if self.connection.transport().log_limiter.allow() {
             tracing::warn!(
                 remote = %self.connection.remote(),
                 local = %self.connection.local(),
-                what = %error,
+                %error,
                 hint = hint(error),
                 "closing connection, the bytes are not RocketMQ remoting"
             );
@@ -240,7 +240,7 @@ impl Driver {
     }
 }
 
-/// The socket of a task that is awake.
+/// Returns the socket, which the task owns whenever it is not parked.
 fn owned_socket(socket: &mut Option<Box<BufferedSocket>>) -> Result<&mut BufferedSocket, CloseReason> {
     socket.as_deref_mut().ok_or(CloseReason::Panicked)
 }
@@ -248,25 +248,27 @@ fn owned_socket(socket: &mut Option<Box<BufferedSocket>>) -> Result<&mut Buffere
 fn hint(error: &DecodeError) -> &'static str {
     match error {
         DecodeError::Frame(FrameError::Tls) => {
-            "a client with TLS switched on (tls.enable=true); switch it off, this port is plaintext. A gRPC client needs the port of [proxy]"
+            "a client with TLS switched on (tls.enable=true); switch it off, this port is plaintext. A gRPC client \
+             needs the port of [proxy]"
         }
         DecodeError::Frame(FrameError::OtherProtocol { .. }) => {
-            "a gRPC client, which needs the port of [proxy]; or a browser, probe or scraper; the HTTP endpoint is [http] listen in container.toml"
+            "a gRPC client, which needs the port of [proxy]; or a browser, probe or scraper; the HTTP endpoint is \
+             [http] listen in container.toml"
         }
         DecodeError::Frame(FrameError::Length { .. }) => {
             "a frame is at most 16 MiB; a bigger message must be split or compressed by its producer"
         }
-        DecodeError::Frame(_) => "the peer is no RocketMQ client, or its frame was damaged on the way",
+        DecodeError::Frame(_) => "the peer is not a RocketMQ client, or its frame was corrupted in transit",
         DecodeError::ProxyHeader(_) => "check the PROXY protocol settings of the load balancer",
     }
 }
 
-/// Gives an answer to the call that waits for it, and a request of so many bytes to the service.
+/// Passes a response to its waiting call, or a request of `length` bytes to the service.
 pub(super) fn deliver(connection: &Connection, service: &dyn Service, command: Command, length: usize) {
     if command.is_response() {
         let (opaque, code) = (command.opaque, command.code);
         if !connection.complete_call(command) {
-            tracing::debug!(remote = %connection.remote(), opaque, code, "answer without a call");
+            tracing::debug!(remote = %connection.remote(), opaque, code, "received a response that no call is waiting for");
         }
         return;
     }
@@ -275,7 +277,7 @@ pub(super) fn deliver(connection: &Connection, service: &dyn Service, command: C
     service.request(Request { command, reply, connection });
 }
 
-/// A connection has ended: whoever waits for it is told, its service last.
+/// Cleans up a closed connection: notifies its waiters, updates the counters and finally notifies the service.
 pub(super) fn finish_connection(connection: &Connection, service: &dyn Service, reason: CloseReason) {
     let transport = connection.transport();
     transport.requests.remove_waiter(connection.id());

@@ -1,4 +1,4 @@
-//! What may come before the first frame on a port with TLS: a PROXY header, the handshake, another protocol.
+//! Connection setup on a port with TLS: the PROXY header, the TLS handshake and the detection of other protocols.
 
 use std::fmt;
 use std::io;
@@ -9,12 +9,13 @@ use super::Transport;
 use super::proxy_header::{self, Detected};
 use crate::env::{AcceptedConnection, Stream, Tls};
 
-/// A handshake that has begun is over after so long.
+/// Timeout of a TLS handshake, measured from its first byte.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Looks at each connection of a port before remoting does.
+/// Inspects each new connection of a port before remoting handles it.
 pub trait Greeter: Send + Sync {
-    /// Returns the connection if frames follow on it; else it has closed it or passed it on. Dropped when the port closes.
+    /// Returns the connection if it carries remoting frames, or `None` after closing it or passing it on. The future is
+    /// dropped when the port closes.
     fn greet(
         &self,
         arrival: AcceptedConnection,
@@ -27,7 +28,8 @@ impl fmt::Debug for dyn Greeter {
     }
 }
 
-/// Takes a PROXY header and the handshake of TLS off a new connection, as far as it has them. None when the peer fails at that, or takes too long.
+/// Consumes the PROXY header and performs the TLS handshake of a new connection, where present. Returns `None` on
+/// failure or timeout.
 pub async fn handshake(mut stream: Stream, tls: &Tls, transport: &Transport) -> Option<Stream> {
     let (remote, limits) = (stream.remote(), transport.limits());
     let steps = async {
@@ -41,11 +43,11 @@ pub async fn handshake(mut stream: Stream, tls: &Tls, transport: &Transport) -> 
         Ok(stream) => return Some(stream),
         Err(error) => error,
     };
-    // Probes connect and leave; that is nothing to warn of.
+    // Health probes connect and disconnect, which deserves no warning.
     if error.kind() == io::ErrorKind::InvalidData && transport.log_limiter.allow() {
         tracing::warn!(%remote, %error, "closing connection, its handshake failed");
     } else {
-        tracing::debug!(%remote, %error, "connection ended before its handshake did");
+        tracing::debug!(%remote, %error, "connection closed before its handshake completed");
     }
     None
 }

@@ -1,4 +1,4 @@
-//! Bytes that were read and are not frames yet.
+//! The receive buffer of a connection, and the decoding of frames from it.
 
 use std::cell::RefCell;
 use std::io;
@@ -25,12 +25,12 @@ const BIG_FRAME: usize = READ_MAX;
 const LARGE_READ_BYTES: usize = 8 * 1024;
 
 thread_local! {
-    /// Small frames are read here and copied into a buffer of exactly their length. So a connection that waits holds no
-    /// buffer at all, and a request that waits holds its own bytes and not a share of somebody's 64 KiB.
+    /// Small frames are read here and copied into a buffer of their exact length. An idle connection thus holds no
+    /// buffer, and a waiting request does not keep a shared 64 KiB buffer alive.
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_MAX].into_boxed_slice());
 }
 
-/// The receiving side of a connection. Everything it holds between two reads is taken from the process' budget.
+/// The receiving side of a connection. All memory that it holds between reads is charged to the process-wide budget.
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
     buffer: BytesMut,
@@ -38,13 +38,13 @@ pub(super) struct Inbound {
     budgeted: usize,
     /// Length of the big frame that is being read, once the budget had room for it.
     reserved: usize,
-    /// The first byte of the connection has been looked at.
+    /// Whether the check for a PROXY header at the start of the connection is complete.
     is_past_proxy_header: bool,
-    /// What the last read brought; the next one probably brings as much.
+    /// The size of the last read, used to predict the next one.
     last_read: usize,
 }
 
-/// What one read brought.
+/// The result of one read.
 #[derive(Debug)]
 pub(super) enum ReadOutcome {
     Bytes(usize),
@@ -54,14 +54,14 @@ pub(super) enum ReadOutcome {
     NoMemory,
 }
 
-/// What the buffer holds next.
+/// The next item decoded from the buffer.
 #[derive(Debug)]
 pub(super) enum Decoded {
     Frame {
         command: Command,
         length: usize,
     },
-    /// A PROXY header was taken off; frames follow.
+    /// A PROXY header with this source address was consumed; frames follow.
     ProxySource(std::net::SocketAddr),
     Incomplete,
 }
@@ -76,7 +76,7 @@ pub(super) enum DecodeError {
 }
 
 impl Inbound {
-    /// Whether part of a frame has arrived.
+    /// Whether no undecoded bytes are buffered.
     pub(super) fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
@@ -95,7 +95,8 @@ impl Inbound {
         }
     }
 
-    /// Bytes that are missing of a big frame that has begun. Its length was checked when the frame was looked at.
+    /// Returns the number of bytes still missing from a partially received big frame. Its length was validated by the
+    /// earlier decode attempt.
     fn big_frame_missing(&self) -> Option<usize> {
         let length = u32::from_be_bytes(*self.buffer.first_chunk()?) as usize + 4;
         let is_big = self.is_past_proxy_header && (BIG_FRAME..=frame::MAX_FRAME).contains(&length);
@@ -116,8 +117,8 @@ impl Inbound {
         })
     }
 
-    /// A peer that sends much is read without a copy, into a buffer with room for half as much again as last time. Frames share it, so
-    /// it is kept only when at least half of it was needed.
+    /// Reads from a busy peer without copying, into a buffer 1.5 times the size of the last read. Decoded frames share
+    /// that buffer, so it is kept only if at least half of it was filled.
     fn poll_read_direct(&mut self, context: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<ReadOutcome>> {
         let spare = (self.last_read + self.last_read / 2).min(READ_MAX);
         let mut larger = concat(&self.buffer, &[], spare);
@@ -127,8 +128,8 @@ impl Inbound {
         Poll::Ready(Ok(if bytes == 0 { ReadOutcome::Eof } else { ReadOutcome::Bytes(bytes) }))
     }
 
-    /// A big frame takes its whole length from the budget before it is read on, so frames never wait for each other in a
-    /// circle. The memory itself is not reserved: the buffer doubles while bytes arrive.
+    /// Continues reading a big frame. Its whole length is first acquired from the budget, so partial frames cannot
+    /// deadlock each other. The memory is not allocated up front: the buffer doubles as bytes arrive.
     fn poll_read_big(
         &mut self,
         context: &mut Context<'_>,
@@ -177,8 +178,8 @@ impl Inbound {
         })
     }
 
-    /// After frames were looked for: what stays is moved out of the memory it shares with frames that were taken off, and
-    /// is paid for.
+    /// Called after decoding. Copies leftover bytes out of the allocation shared with decoded frames, and updates the
+    /// budget.
     pub(super) fn compact_and_account(&mut self, frames_consumed: bool, budget: PortBudget<'_>) {
         if self.buffer.is_empty() {
             // A big frame is read to its end and no further, so there is none in the buffer now.
@@ -196,14 +197,14 @@ impl Inbound {
         self.budgeted = held_bytes;
     }
 
-    /// The connection has ended.
+    /// Frees the buffer and releases its budget when the connection has ended.
     pub(super) fn clear(&mut self, budget: PortBudget<'_>) {
         self.buffer = BytesMut::new();
         self.compact_and_account(false, budget);
     }
 }
 
-/// Both parts in memory of their own, with room for more.
+/// Copies both slices into a new buffer with `spare` bytes of extra capacity.
 fn concat(first: &[u8], second: &[u8], spare: usize) -> BytesMut {
     let mut whole = BytesMut::with_capacity(first.len() + second.len() + spare);
     whole.extend_from_slice(first);

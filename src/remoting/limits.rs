@@ -1,4 +1,4 @@
-//! How much peers may take.
+//! Resource limits and timeouts for connections.
 
 use std::time::Duration;
 
@@ -10,31 +10,33 @@ use std::time::Duration;
 pub struct Limits {
     /// Open connections, whole process; further ones are accepted and closed at once.
     pub connections: u64,
-    /// Requests of one connection that are not answered yet, held long polls included; reading pauses at the limit.
+    /// Requests in flight per connection, including held long polls; reading pauses at the limit.
     pub inflight_per_connection: u32,
-    /// Bytes of requests that are not answered yet, whole process; reading pauses above it.
+    /// Bytes of requests in flight, whole process; reading pauses above it.
     pub request_bytes: usize,
-    /// Bytes of frames that have not arrived completely, whole process; big frames count with their whole length and wait
-    /// at the limit, and above half of it slow frames are closed. At least two frames of the greatest length. Beyond it
-    /// every connection may hold the one read (64 KiB) in which a frame began: were short frames to wait for room, those
-    /// that have begun could fill it and wait for each other.
+    /// Bytes of partially received frames, whole process. A big frame counts with its whole length and waits at the
+    /// limit; above half the limit, connections with slow frames are closed. Must be at least twice the maximum frame
+    /// length. Each connection may exceed it by the one read (64 KiB) in which a frame began, because partial short
+    /// frames could otherwise fill the budget and deadlock.
     pub partial_bytes: usize,
-    /// Frames waiting to be written to one peer before pushes to it are refused (answers are bounded by the requests in flight).
+    /// Frames waiting to be written to one peer before pushes to it are refused (responses are bounded by the requests
+    /// in flight).
     pub outbox_frames: usize,
     /// Bytes waiting to be written to one peer above which nothing more is read from it.
     pub outbox_pause_bytes: usize,
-    /// Bytes waiting to be written to one peer above which it is closed, without those that were read for it when it had room.
+    /// Bytes waiting to be written to one peer above which it is closed. Responses that passed the read throttle do not
+    /// count.
     pub outbox_bytes: usize,
     /// Bytes waiting to be written, whole process; above it peers that do not read are closed.
     pub outbound_bytes: usize,
-    /// Requests to one peer that wait for its answer.
+    /// Outgoing requests per connection that await a response.
     pub calls_per_connection: usize,
-    /// A connection on which no byte moves for this long is closed, and so is a frame that takes longer to arrive
+    /// A connection is closed if it transfers no bytes for this long, or if one frame takes longer to arrive
     /// (`serverChannelMaxIdleTimeSeconds`).
     pub idle: Duration,
-    /// When `partial_bytes` runs short: a frame that takes longer than this is closed.
+    /// When `partial_bytes` runs short, a connection is closed if one frame takes longer than this to arrive.
     pub slow_frame: Duration,
-    /// How long a stopping port waits for answers in flight.
+    /// How long a stopping port waits for responses to requests in flight.
     pub drain: Duration,
     /// Whether a connection may begin with a PROXY protocol header (v1 or v2). Java always accepts one.
     pub proxy_protocol: bool,
@@ -63,7 +65,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// How often connections are looked at: an eighth of the shortest time to be kept, at most 5 s.
+    /// Returns the interval of the timeout sweep: an eighth of `idle`, but at most `slow_frame` and at most 5 s.
     #[must_use]
     pub fn sweep_interval(&self) -> Duration {
         let shortest = self.idle.min(self.slow_frame.saturating_mul(8));

@@ -31,7 +31,7 @@ pub struct Listener {
 /// Binds a port; `0` takes a free one. Must be called inside the runtime.
 ///
 /// # Errors
-/// What the operating system says: the port is in use, the address is not of this machine, no permission.
+/// Returns the operating system's error if the port is in use, the address is not local, or permission is denied.
 pub fn bind(address: SocketAddr, backlog: i32) -> io::Result<Listener> {
     let socket = env::listen(address, backlog)?;
     let local = socket.local_addr()?;
@@ -51,20 +51,21 @@ impl Listener {
         self.socket
     }
 
-    /// What happens on this port.
+    /// Returns the counters of this port.
     #[must_use]
     pub fn counters(&self) -> &Arc<Counters> {
         &self.counters
     }
 
-    /// Has `greeter` look at each connection first.
+    /// Sets a `greeter` that inspects each connection first.
     #[must_use]
     pub fn greeted_by(self, greeter: Option<Arc<dyn Greeter>>) -> Listener {
         Listener { greeter, ..self }
     }
 
-    /// Serves until `tasks` is cancelled: then it stops accepting and reading, lets answers in flight go out for at most
-    /// [`Limits::drain`](super::Limits::drain), and closes. All its tasks are tasks of `tasks`, so `tasks.ended()` waits for that.
+    /// Serves until `tasks` is cancelled. It then stops accepting and reading, writes outstanding responses for at most
+    /// [`Limits::drain`](super::Limits::drain), and closes. All its tasks belong to `tasks`, so `tasks.ended()` waits
+    /// for that.
     pub fn serve(self, owner: &Arc<str>, service: Arc<dyn Service>, transport: &Arc<Transport>, tasks: &Tasks) {
         let port = Port {
             local: self.local,
@@ -80,7 +81,7 @@ impl Listener {
     }
 }
 
-/// The listener's task, and what it has in common with who connects from within the process.
+/// The state of a serving port, shared by the listener's task and by in-process clients.
 #[derive(Clone)]
 pub(super) struct Port {
     pub(super) local: SocketAddr,
@@ -118,7 +119,7 @@ impl Port {
         self.open.drain(self.transport.limits().drain).await;
     }
 
-    /// In a task of its own, so that a slow peer holds up no other.
+    /// Runs the greeter in its own task, so that a slow peer delays no other.
     fn greet(&self, arrival: AcceptedConnection, greeter: Arc<dyn Greeter>) {
         let port = self.clone();
         self.tasks.spawn(TaskKind::Connection, &self.owner, async move {
@@ -142,7 +143,7 @@ impl Port {
             Ok(driver) => drop(self.tasks.spawn(TaskKind::Connection, &self.owner, driver.run())),
             Err(error) => {
                 add(&self.counters.accept_errors, 1);
-                tracing::debug!(%remote, local = %self.local, %error, "connection was gone before it began");
+                tracing::debug!(%remote, local = %self.local, %error, "connection closed before it could be served");
             }
         }
     }

@@ -1,11 +1,12 @@
-//! Connections within the process: two ends and one task that carries commands between them.
+//! In-process connections: two endpoints and one task that moves commands between them.
 //!
 //! ```text
 //!   caller's outbox ──> port's service, as requests
-//!   caller's calls and service <── port's outbox: answers, pushes
+//!   caller's calls and service <── port's outbox: responses, pushes
 //! ```
 //!
-//! Both ends are ordinary [`Connection`]s. So the limits, budgets, sweeps and ends of sockets hold here too; only bytes are missing.
+//! Both endpoints are ordinary [`Connection`]s, so the same limits, budgets, timeouts and close handling apply as for
+//! sockets. Commands are just never encoded.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,23 +22,23 @@ use super::request::Service;
 use super::{CloseReason, Connection};
 use crate::env::{Permit, TaskKind};
 
-/// Commands that one end takes before the other one has its turn, as with sockets.
+/// Maximum number of commands moved in one direction before switching to the other, as with sockets.
 const TRANSFER_BATCH_MAX: usize = 64;
 
-/// Turns before other tasks have theirs.
+/// Maximum number of rounds before yielding to other tasks.
 const ROUNDS_MAX: usize = 16;
 
-/// One end of a local connection. However its task ends, dropping it tells everybody who waits.
+/// One end of a local connection. Dropping it, for any reason, notifies everything that waits on it.
 pub(super) struct Endpoint {
     connection: Connection,
     service: Arc<dyn Service>,
-    /// Taken out of its outbox; the other end had no room for them yet.
+    /// Commands taken from this end's outbox for which the other end has no capacity yet.
     pending: VecDeque<Outgoing>,
-    /// Weight of what the other end has taken since the last look.
+    /// Weight (accounted bytes) of the commands delivered to the other end since the last outbox poll.
     delivered_bytes: usize,
-    /// It takes nothing more.
+    /// Whether this end has stopped accepting commands.
     draining: bool,
-    /// Its service has a request in its hands, so a panic is its own.
+    /// Whether this end's service is handling a request, in which case a panic is attributed to this end.
     is_serving: bool,
     _registration: OpenSetGuard,
 }
@@ -49,12 +50,13 @@ struct LocalConnection {
     _permit: Permit,
 }
 
-/// Connects `caller` to a port; returns its end.
+/// Connects `caller` to a port and returns the caller's connection.
 pub(super) fn connect(caller: Endpoint, port: &Port, permit: Permit) -> Connection {
     let connection = caller.connection.clone();
     let server_side = Connection::new(connection.local(), connection.remote(), &port.transport, &port.counters);
     let link = LocalConnection { caller, port: Endpoint::new(server_side, &port.service, &port.open), _permit: permit };
-    // The port waits for it when it closes, and whoever answers there pays for its time.
+    // Spawn in the port's task group, so that the port waits for the task on close and its owner is charged for the
+    // time.
     drop(port.tasks.spawn(TaskKind::Connection, &port.owner, link.run()));
     connection
 }
@@ -96,19 +98,19 @@ impl Endpoint {
         }
     }
 
-    /// Looks into its outbox; `false` when this end has closed.
+    /// Takes the work from this end's outbox. Returns `false` if this end has closed.
     fn poll_outbox(&mut self, context: &Context<'_>) -> bool {
         let delivered_bytes = std::mem::take(&mut self.delivered_bytes);
         let work = self.connection.poll_local(delivered_bytes, self.pending.is_empty(), context.waker());
         for grant in work.granted_reads {
-            // Its task ends with the process only.
+            // The waiting task can be gone only if the process is stopping.
             let _gone = grant.send(());
         }
         if work.drained {
             self.connection.close_with_reason(CloseReason::Stopped);
         }
         if self.pending.is_empty() {
-            // Also when there are none: a connection that waits holds no buffer.
+            // Replace the queue even if there are no commands, so that an idle connection holds no buffer.
             self.pending = work.commands;
         } else {
             self.pending.extend(work.commands);
@@ -117,7 +119,7 @@ impl Endpoint {
         work.closing.is_none() && !work.drained
     }
 
-    /// Takes what the other end has said while there is room for it; whether that was anything.
+    /// Delivers the other end's pending commands while there is capacity. Returns whether any were delivered.
     fn receive_from(&mut self, other: &mut Endpoint, context: &Context<'_>) -> bool {
         let mut count = 0;
         while count < TRANSFER_BATCH_MAX
@@ -140,7 +142,7 @@ impl Endpoint {
         count > 0
     }
 
-    /// Whether it takes another command now; if not, the task is woken when it does.
+    /// Whether this end can accept another command now; if not, the task is woken when it can.
     fn has_capacity(&self, context: &Context<'_>) -> bool {
         if self.draining || !self.connection.has_request_capacity() {
             return false;
@@ -149,14 +151,14 @@ impl Endpoint {
         if requests.is_exhausted() {
             requests.register_waiter(self.connection.id(), context.waker());
         }
-        // Bytes may have come back just before the waker was left.
+        // Bytes may have been released just before the waker was registered.
         !requests.is_exhausted()
     }
 }
 
 impl Drop for Endpoint {
     fn drop(&mut self) {
-        // What its own end says goes before this.
+        // A close reason that this end has already recorded takes precedence.
         let reason = if self.is_serving { CloseReason::Panicked } else { CloseReason::Peer };
         finish_connection(&self.connection, &*self.service, reason);
     }

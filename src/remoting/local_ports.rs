@@ -1,4 +1,4 @@
-//! The ports of this process, for who calls one of them from within.
+//! Registry of this process's listening ports, for in-process connections.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -15,7 +15,7 @@ pub(super) struct LocalPorts {
     open: Mutex<HashMap<SocketAddr, Port>>,
 }
 
-/// A port that can be found until this is dropped.
+/// Keeps a port in the registry until it is dropped.
 pub(super) struct PortRegistration {
     transport: Arc<Transport>,
     address: SocketAddr,
@@ -32,13 +32,14 @@ impl PortRegistration {
 impl Drop for PortRegistration {
     fn drop(&mut self) {
         let port = self.transport.local_ports.open().remove(&self.address);
-        // Whoever answered there may go with it, and is not to find the table locked.
+        // Drop the port after unlocking, because this may drop its service, which may use the registry.
         drop(port);
     }
 }
 
 impl LocalPorts {
-    /// Hands `connect` the port that a socket would reach at `address`, if it is one of this process. The port closes after that, not meanwhile.
+    /// Calls `connect` with the port that a socket would reach at `address`, if it belongs to this process. The port
+    /// cannot close during the call.
     pub(super) fn with_port<T>(&self, address: SocketAddr, connect: impl FnOnce(&Port) -> T) -> Option<T> {
         let open = self.open();
         let wildcard_port = || {
@@ -59,7 +60,7 @@ impl fmt::Debug for LocalPorts {
     }
 }
 
-/// All addresses of the machine, of the same kind.
+/// Returns the wildcard address of the same address family.
 fn unspecified(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -67,8 +68,9 @@ fn unspecified(ip: IpAddr) -> IpAddr {
     }
 }
 
-/// Whether the kernel would bring what is sent there back to this machine: then the sender has the same address. Connecting a UDP socket sends
-/// nothing. Where the kernel prefers another sender's address, the answer is no, and a socket is used.
+/// Whether `ip` belongs to this machine, detected by the kernel choosing it as the source address for itself.
+/// Connecting a UDP socket sends nothing. If the kernel prefers another source address, the result is `false` and a
+/// real socket is used.
 fn is_local_address(ip: IpAddr) -> bool {
     let source_ip = || {
         let socket = UdpSocket::bind((unspecified(ip), 0))?;

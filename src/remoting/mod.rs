@@ -1,25 +1,29 @@
-//! Sockets <-> frames, both directions.
+//! RocketMQ remoting transport: servers and clients that exchange frames over sockets.
 //!
 //! ```text
 //!            ┌ driver: one task per connection ───────────────────┐
-//!  socket ──>│ inbound: bytes -> frames, many per read            │──> Service::request(Request { command, reply, connection })
-//!  socket <──│ outbound: one vectored write for all that is ready │<── ReplySlot::answer, Connection::push, Connection::call
+//!  socket ──>│ inbound: bytes -> frames, many per read            │──> Service::request(Request)
+//!  socket <──│ outbound: one vectored write for all that is ready │<── ReplySlot::respond, Connection::{push, call}
 //!            └────────────────────────────────────────────────────┘
-//!   local ─ the same between two connections of this process, without bytes      own_ports ─ who can be reached so
-//!   listener ─ accepts, sweeps and drains its open_set of connections       client ─ the same for outgoing ones
-//!   transport ─ limits and budgets of the whole process                    greeting ─ PROXY header and TLS, on ports that ask for it
+//!   local        in-process connections, without encoding
+//!   local_ports  registry of the ports that can be reached in-process
+//!   listener     accepts, sweeps and drains its open_set of connections
+//!   client       opens, sweeps and drains outgoing connections
+//!   transport    limits and budgets of the whole process
+//!   greeting     PROXY header and TLS, on ports that enable them
 //! ```
 //!
 //! Invariants:
-//! - Every request handed out is answered exactly once or its connection is closed; every call ends.
-//! - A connection that waits holds no buffer. What it holds else is counted: requests without answer, parts of frames,
-//!   bytes to be written, each against a limit per connection or process, each with a reaction (wait, refuse, close).
-//! - Whether a peer has a socket or is in this process makes no difference to who serves it: both are a [`Connection`].
-//! - A peer that sends nonsense, drips, or does not read loses its own connection and nothing else.
-//! - A peer that reads steadily keeps its connection, however much it asked for: what it is to get is read when it has room (`pace`).
+//! - Every dispatched request gets exactly one response, or its connection is closed. Every call completes.
+//! - An idle connection holds no buffer. Requests in flight, partial frames and unwritten bytes each count against a
+//!   limit per connection or per process, and each limit has a defined reaction (wait, refuse or close).
+//! - A service sees no difference between a socket peer and an in-process peer: both are a [`Connection`].
+//! - A peer that sends invalid data, sends too slowly or does not read loses its own connection and affects no other.
+//! - A peer that reads steadily keeps its connection however much it requests, because its responses are read from the
+//!   store only as it receives them (`backpressure`).
 //!
-//! Follows Java's `NettyRemotingServer`, `NettyRemotingClient` and `NettyRemotingAbstract`.
-//! Must not know: what a code means (it only answers code 1 for a request that was given up), brokers, NameServers.
+//! Follows Java's `NettyRemotingServer`, `NettyRemotingClient` and `NettyRemotingAbstract`. This module must not know
+//! about brokers, NameServers or the meaning of request codes; it only responds with code 1 to an abandoned request.
 
 use std::time::Duration;
 
@@ -73,33 +77,33 @@ pub enum PushError {
         /// Their bytes.
         bytes: usize,
     },
-    /// No frame can carry it.
-    #[error("a command of {length} bytes is longer than a frame may be")]
+    /// The command exceeds the maximum frame length.
+    #[error("a command of {length} bytes exceeds the maximum frame length")]
     TooLong {
-        /// Its bytes, about.
+        /// Its approximate length in bytes.
         length: usize,
     },
 }
 
-/// Why a call got no answer.
+/// The reason why a call got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// It could not be sent.
     #[error(transparent)]
     Push(#[from] PushError),
-    /// The connection ended before the answer came; the peer may have done what was asked.
-    #[error("the connection was closed ({}) before the answer came", .0.label())]
+    /// The connection closed before the response arrived; the peer may have executed the request.
+    #[error("the connection was closed ({}) before the response arrived", .0.label())]
     Closed(CloseReason),
-    /// No answer in time; the peer may have done what was asked.
-    #[error("no answer from {remote} within {timeout:?}")]
+    /// No response arrived in time; the peer may have executed the request.
+    #[error("no response from {remote} within {timeout:?}")]
     Timeout {
         /// The peer.
         remote: SocketAddr,
-        /// How long was waited.
+        /// The timeout that elapsed.
         timeout: Duration,
     },
     /// Too many calls wait for this peer.
-    #[error("{limit} calls wait for {remote} already")]
+    #[error("{limit} calls to {remote} are already waiting for a response")]
     TooManyCalls {
         /// The peer.
         remote: SocketAddr,
@@ -109,9 +113,9 @@ pub enum CallError {
     /// There is no connection.
     #[error("cannot connect to {address}: {reason}")]
     Connect {
-        /// As it was given.
+        /// The address as given by the caller.
         address: String,
-        /// What the operating system says.
+        /// The error text, usually from the operating system.
         reason: String,
     },
 }

@@ -1,4 +1,4 @@
-//! The open connections of one port: who is quiet for too long, and how a port is emptied.
+//! The open connections of one port, with the periodic timeout sweep and draining at shutdown.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -11,8 +11,8 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::transport::Transport;
 use super::{CloseReason, Connection, ConnectionId, Limits};
 
-/// The connections of one port (or all outgoing ones). One timer per set: ten thousand idle connections cost one walk
-/// every few seconds and no timer each.
+/// The connections of one port, or the outgoing ones of a client. A set has one timer, so ten thousand idle connections
+/// cost one scan every few seconds instead of a timer each.
 #[derive(Debug, Default)]
 pub(super) struct OpenSet {
     entries: Mutex<HashMap<ConnectionId, Entry>>,
@@ -41,11 +41,11 @@ struct ActivitySample {
     frames: u32,
     in_frame: bool,
     blocked: bool,
-    /// Requests of the peer are not answered yet.
+    /// Whether some of the peer's requests have no response yet.
     has_requests_in_flight: bool,
 }
 
-/// The times of [`Limits`] in sweeps, and whether memory runs short.
+/// The timeouts of [`Limits`] as numbers of sweeps, and whether memory is short.
 #[derive(Clone, Copy, Debug)]
 struct SweepRules {
     idle_sweeps: u32,
@@ -54,9 +54,9 @@ struct SweepRules {
     outbound_budget_exhausted: bool,
 }
 
-/// Decides on one connection after one more sweep. Pure.
+/// Updates a connection's history with a new sample and returns the reason to close it, if any. Pure.
 fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) -> (SweepHistory, Option<CloseReason>) {
-    // Who waits for an answer and takes what there is of it is quiet because this side is slow.
+    // A peer that awaits a response and is not blocking writes is not idle, because this side is the slow one.
     let is_idle = sample.progress == history.progress && (sample.blocked || !sample.has_requests_in_flight);
     let idle_count = if is_idle { history.idle_count + 1 } else { 0 };
     let same_frame = sample.in_frame && sample.frames == history.frames;
@@ -88,7 +88,8 @@ impl SweepRules {
     }
 }
 
-/// Sweeps until `time` has certainly passed: one more than fit, as the first one may come right after the last byte.
+/// Returns the number of sweeps after which `time` has certainly passed. One is added because the first sweep may come
+/// right after the last byte.
 fn sweep_count(time: Duration, interval: Duration) -> u32 {
     u32::try_from(time.as_micros() / interval.as_micros().max(1)).unwrap_or(u32::MAX - 1) + 1
 }
@@ -103,13 +104,14 @@ impl OpenSet {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         entries.remove(&connection);
         if entries.is_empty() {
-            // The memory of a crowd is not kept for a few.
+            // Free the capacity left over from a peak in connections.
             entries.shrink_to_fit();
             self.emptied.notify_waiters();
         }
     }
 
-    /// When to sweep. Late sweeps are not made up for: after a pause of the whole process the peers get their time too.
+    /// Creates the sweep timer. Missed sweeps are not caught up, so peers do not time out because the whole process was
+    /// paused.
     pub(super) fn interval(limits: &Limits) -> Interval {
         let mut interval = tokio::time::interval(limits.sweep_interval());
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -141,13 +143,13 @@ impl OpenSet {
             connection.close_with_reason(reason);
         }
         transport.wake_waiters();
-        let swallowed = transport.log_limiter.begin_interval();
-        if swallowed > 0 {
-            tracing::warn!(swallowed, "more connections misbehaved than are logged");
+        let suppressed = transport.log_limiter.begin_interval();
+        if suppressed > 0 {
+            tracing::warn!(suppressed, "log lines about further misbehaving connections were suppressed");
         }
     }
 
-    /// Lets every connection write its answers, at most for `limit`, then closes the rest.
+    /// Lets every connection write its responses for at most `limit`, then closes the rest.
     pub(super) async fn drain(&self, limit: Duration) {
         for connection in self.connections() {
             connection.drain();
@@ -175,7 +177,7 @@ impl OpenSet {
     }
 }
 
-/// A connection's place in its set, given back when the task ends, however it ends.
+/// Removes a connection from its set when the task ends for any reason.
 #[derive(Debug)]
 pub(super) struct OpenSetGuard {
     set: Arc<OpenSet>,
@@ -206,7 +208,7 @@ mod tests {
         outbound_budget_exhausted: false,
     };
 
-    /// Sweeps the sights in order and returns the number of the sweep that closes, with its reason.
+    /// Evaluates the samples in order and checks which sweep closes the connection, and for which reason.
     fn check(
         rules: SweepRules,
         samples: impl IntoIterator<Item = ActivitySample>,

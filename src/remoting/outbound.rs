@@ -1,4 +1,5 @@
-//! Commands on their way into the socket: heads and small bodies in one piece, big bodies uncopied.
+//! The send buffer of a connection. Headers and small bodies are coalesced, and large bodies are written without
+//! copying.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -15,16 +16,16 @@ use super::outgoing::Outgoing;
 use crate::env::Stream;
 use crate::protocol::frame;
 
-/// Pieces of one `writev`. Java's Netty uses up to 1024; beyond some dozens nothing is gained.
+/// Maximum number of slices per `writev`. Netty uses up to 1024, but more than a few dozen gain nothing.
 const SLICES_MAX: usize = 64;
 
-/// Body pieces up to this many bytes are copied behind their head: a copy of 2 KiB costs less than two more slices.
+/// Body pieces up to this size are copied after their header, because copying 2 KiB costs less than two more slices.
 const COPY_MAX: usize = 2048;
 
-/// The room that the answer to a send asks for; more grows the buffer.
+/// Initial buffer capacity per command, sized for a send response; the buffer grows if necessary.
 const HEADER_BYTES_ESTIMATE: usize = 400;
 
-/// The socket with what is on its way into it. Whoever has it may write: the connection's task, or, while that sleeps, who has an answer.
+/// A socket with its send buffer. The connection's task writes to it, or a responder does while the task is parked.
 #[derive(Debug)]
 pub(super) struct BufferedSocket {
     pub(super) stream: Stream,
@@ -32,11 +33,11 @@ pub(super) struct BufferedSocket {
 }
 
 impl BufferedSocket {
-    /// Writes `commands` as far as the socket takes them now; the weight of what was written when that is all. What is left over, or fails, is for the
-    /// connection's task.
+    /// Writes as much of `commands` as the socket accepts now. Returns their weight if everything was written, or
+    /// `None` if the connection's task must handle a remainder or an error.
     pub(super) fn write_now(&mut self, commands: VecDeque<Outgoing>, connection: &Connection) -> Option<usize> {
         self.outbound.append(commands, connection.counters());
-        // The task leaves a waker of its own when it finds the socket full.
+        // The task registers its own waker when it finds the socket full.
         let mut noop_context = Context::from_waker(Waker::noop());
         match self.outbound.poll_flush(&mut noop_context, &mut self.stream, connection) {
             Poll::Ready(written) => written.ok(),
@@ -49,7 +50,7 @@ impl BufferedSocket {
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
     pieces: VecDeque<Bytes>,
-    /// Weight of the commands that the pieces come from.
+    /// Weight (accounted bytes) of the commands that the pieces come from.
     weight: usize,
 }
 
@@ -59,7 +60,7 @@ impl Outbound {
         self.weight == 0
     }
 
-    /// Encodes `commands` behind what is there.
+    /// Encodes `commands` and appends them to the buffer.
     pub(super) fn append(&mut self, commands: VecDeque<Outgoing>, counters: &Counters) {
         if commands.is_empty() {
             return;
@@ -130,6 +131,6 @@ impl Outbound {
             written -= first.len();
             self.pieces.pop_front();
         }
-        assert_eq!(written, 0, "the socket took more than there was");
+        assert_eq!(written, 0, "the socket reported more bytes written than were buffered");
     }
 }

@@ -1,4 +1,4 @@
-//! What waits in an outbox: a command, or an answer that its writer is still to build.
+//! Outbox entries: a finished command, or a response that the writer builds lazily.
 
 use std::fmt::Debug;
 
@@ -6,15 +6,16 @@ use super::weight::{BASE_WEIGHT, or_too_long_error, weight};
 use crate::protocol::codes::{language, response, version};
 use crate::protocol::command::{Command, FLAG_RESPONSE, Serialization};
 
-/// A successful answer as the values that it is made of. Whoever writes it builds it, so that a task which serves many connections need not.
+/// A successful response in the form of its raw values. The writer builds the command, which offloads a task that
+/// serves many connections.
 pub trait LazyResponse: Debug + Send + Sync {
-    /// About the bytes that the answer will hold.
+    /// Returns the approximate number of bytes that the response will hold.
     fn held_bytes(&self) -> usize;
-    /// The answer, with the code of success.
+    /// Builds the response, with the SUCCESS code.
     fn build(self: Box<Self>) -> Command;
 }
 
-/// What an answer repeats of its request.
+/// The fields that a response copies from its request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EchoedFields {
     pub(super) opaque: i32,
@@ -29,7 +30,7 @@ impl EchoedFields {
     }
 }
 
-/// One frame to be.
+/// A frame waiting to be encoded.
 #[derive(Debug)]
 pub(super) enum Outgoing {
     Built(Command),
@@ -44,7 +45,7 @@ impl Outgoing {
         }
     }
 
-    /// What it counts for until it is written.
+    /// Returns the bytes charged to the budgets until the frame is written.
     pub(super) fn weight(&self) -> usize {
         match self {
             Outgoing::Built(command) => weight(command),
@@ -52,7 +53,7 @@ impl Outgoing {
         }
     }
 
-    /// An answer that no frame can carry becomes one that says so.
+    /// Replaces a response that exceeds the maximum frame length with an error response.
     pub(super) fn or_too_long_error(self) -> Outgoing {
         match self {
             Outgoing::Built(response) => Outgoing::Built(or_too_long_error(response)),

@@ -16,13 +16,13 @@ const V2_REST_MAX: usize = 4096;
 /// What the first bytes of a connection are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Detected {
-    /// Not a PROXY header: frames begin at once.
+    /// Not a PROXY header; the connection starts with a frame.
     Absent,
-    /// Could still become one.
+    /// The bytes so far are a prefix of a header.
     Incomplete,
     /// A header of `length` bytes. `source` is absent for health checks of the balancer (LOCAL, UNKNOWN, unix sockets).
     Header { length: usize, source: Option<SocketAddr> },
-    /// Starts like one, but is none.
+    /// The bytes start like a header but are malformed.
     Invalid(&'static str),
 }
 
@@ -36,7 +36,7 @@ pub(super) fn detect(input: &[u8]) -> Detected {
     }
 }
 
-/// Whether `input` and `start` agree as far as both go.
+/// Whether the shorter of `input` and `start` is a prefix of the other.
 fn matches_prefix(input: &[u8], start: &[u8]) -> bool {
     input.iter().zip(start).all(|(have, want)| have == want)
 }
@@ -96,14 +96,16 @@ fn with_source(length: usize, source: Option<SocketAddr>) -> Detected {
     }
 }
 
-/// Source address 4, destination address 4, source port 2, destination port 2.
+/// Reads the source from an IPv4 address block: source and destination address (4 bytes each), then their ports (2
+/// bytes each).
 fn source_v4(addresses: &[u8]) -> Option<SocketAddr> {
     let fields: &[u8; 12] = addresses.first_chunk()?;
     let [a, b, c, d, _, _, _, _, high, low, _, _] = *fields;
     Some(SocketAddr::new(Ipv4Addr::new(a, b, c, d).into(), u16::from_be_bytes([high, low])))
 }
 
-/// Source address 16, destination address 16, source port 2, destination port 2.
+/// Reads the source from an IPv6 address block: source and destination address (16 bytes each), then their ports (2
+/// bytes each).
 fn source_v6(addresses: &[u8]) -> Option<SocketAddr> {
     let fields: &[u8; 36] = addresses.first_chunk()?;
     let source: &[u8; 16] = fields.first_chunk()?;

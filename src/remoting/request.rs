@@ -1,4 +1,4 @@
-//! One request and the duty to answer it.
+//! Incoming requests, and the reply slots that guarantee a response to each.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use crate::env::mailbox::oneshot;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 
-/// Who answers the requests of a port.
+/// The handler of a port's requests.
 pub trait Service: Send + Sync + 'static {
-    /// Takes one request. Called on the connection's task, in the order of arrival: it must not block, and it may answer at
-    /// once or later from anywhere. A panic closes this connection only.
+    /// Handles one request. It is called on the connection's task in order of arrival and must not block. It may
+    /// respond immediately or later from any task. A panic closes only this connection.
     fn request(&self, request: Request);
 
     /// The connection has ended; called once, after its last request.
@@ -26,55 +26,55 @@ pub trait Service: Send + Sync + 'static {
 pub struct Request {
     /// The frame.
     pub command: Command,
-    /// Where its answer goes.
+    /// The slot for its response.
     pub reply: ReplySlot,
-    /// Where it came from.
+    /// The connection on which it arrived.
     pub connection: Connection,
 }
 
-/// Something that counts requests until they are answered (`dispatch::Admission`).
+/// Admission control that counts requests until they get a response (`dispatch::Admission`).
 pub trait Gate: Send + Sync {
-    /// A request that was let in has been answered.
+    /// Called when an admitted request gets its response.
     fn leave(&self, ticket: &Ticket, outcome: RequestOutcome);
 }
 
-/// What a gate remembers of a request it let in; the slot carries it and looks at none of it.
+/// A gate's record of an admitted request; the reply slot only carries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
-    /// The gate's own number of what the request competes with.
+    /// The index of the lane, the gate's class of requests that share a limit.
     pub lane: usize,
     /// The length of the request's frame in bytes.
     pub bytes: usize,
     /// The request's code.
     pub code: i32,
-    /// Monotonic time when it was let in.
+    /// Monotonic time of admission.
     pub entered: Duration,
 }
 
-/// How a request left its gate.
+/// The way in which an admitted request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestOutcome {
-    /// The answer's code.
+    /// The response code.
     pub response: i32,
-    /// Nobody wanted the answer.
+    /// Whether the request was oneway.
     pub oneway: bool,
-    /// The slot was dropped, nobody answered.
+    /// Whether the slot was dropped without a response.
     pub given_up: bool,
-    /// The answer waited for something to happen, see [`ReplySlot::suspend`].
+    /// Whether the request was held, as a long poll is; see [`ReplySlot::suspend`].
     pub suspended: bool,
 }
 
-/// Answers its request exactly once: by [`respond`](ReplySlot::answer), or, if it is dropped before, with code 1, so that
-/// no client waits for nothing.
-#[must_use = "dropping the slot answers with an error"]
+/// Responds to its request exactly once: through `respond`, or with code 1 if it is dropped first, so that no client
+/// waits in vain.
+#[must_use = "dropping the slot responds with an error"]
 pub struct ReplySlot {
     echo: EchoedFields,
     oneway: bool,
     suspended: bool,
-    /// It counts among the reads for its peer.
+    /// Whether the request counts as a store read in its peer's read throttle.
     holds_read_permit: bool,
     bytes: usize,
-    /// Taken when answered.
+    /// `None` once the response has been delivered.
     target: Option<Target>,
     gate: Option<(Arc<dyn Gate>, Ticket)>,
 }
@@ -86,13 +86,13 @@ enum Target {
 }
 
 impl ReplySlot {
-    /// `bytes` is the length of the request's frame; it is given back when the slot is answered.
+    /// Creates a slot and charges `bytes`, the length of the request's frame, to the request budget until the response.
     pub(super) fn new(connection: Connection, request: &Command, bytes: usize) -> ReplySlot {
         connection.begin_request(bytes);
         ReplySlot::with_target(Target::Connection(connection), request, bytes)
     }
 
-    /// A slot for a request made inside this process: the answer arrives at the receiver.
+    /// Creates a slot for an in-process request; the response arrives at the returned receiver.
     pub fn local(request: &Command) -> (ReplySlot, oneshot::Receiver<Command>) {
         let (sender, receiver) = oneshot::channel();
         (ReplySlot::with_target(Target::Local(sender), request, 0), receiver)
@@ -110,18 +110,19 @@ impl ReplySlot {
         }
     }
 
-    /// Answers. Opaque, response flag, header codec, version and language are set here; a oneway request's answer is dropped.
+    /// Sends the response. Opaque, response flag, header codec, version and language are set here. The response to a
+    /// oneway request is dropped.
     pub fn respond(mut self, response: Command) {
         self.finish(response, false, Writer::Task);
     }
 
-    /// Answers like [`respond`](ReplySlot::answer), with what the connection's task is to build.
+    /// Like `respond`, but the connection's task builds the response.
     pub fn respond_lazily(mut self, response: Box<dyn LazyResponse>) {
         self.deliver(Outgoing::Lazy(self.echo, response), false, Writer::Task);
     }
 
-    /// Answers like [`respond`](ReplySlot::answer), but wakes no task for it: the answer goes out with what is returned. None when that is done, as there
-    /// is no connection or nobody wants an answer.
+    /// Like `respond`, but wakes no task: the response is written when the returned value is sent or dropped. Returns
+    /// `None` if there is nothing to write, because the request is oneway or has no connection.
     pub fn respond_deferred(mut self, response: Command) -> Option<UnsentResponse> {
         let is_wanted = !self.oneway;
         let connection = match &self.target {
@@ -132,8 +133,8 @@ impl ReplySlot {
         connection.map(|connection| UnsentResponse(Some(connection)))
     }
 
-    /// The answer waits for something to happen (a held long poll), so that its latency is told apart from others
-    /// (Java: `RemotingCommand.setSuspended`).
+    /// Marks the request as held (a long poll), so that its latency is recorded separately (Java:
+    /// `RemotingCommand.setSuspended`).
     pub fn suspend(&mut self) {
         self.suspended = true;
         if std::mem::take(&mut self.holds_read_permit)
@@ -143,8 +144,8 @@ impl ReplySlot {
         }
     }
 
-    /// To be awaited before a long answer is read from somewhere: returns when the peer has taken most of what it got before, in the order of the
-    /// calls. `false` when it has gone and nobody wants the answer.
+    /// Waits until the peer has received most of its earlier responses; call it before reading a large response.
+    /// Waiters proceed in order of arrival. Returns `false` if the peer has disconnected.
     pub async fn may_read(&mut self) -> bool {
         if self.holds_read_permit {
             return true;
@@ -165,12 +166,12 @@ impl ReplySlot {
         true
     }
 
-    /// Where the answer goes.
+    /// Returns the connection that receives the response, if there is one.
     pub(crate) fn connection(&self) -> Option<&Connection> {
         if let Some(Target::Connection(connection)) = &self.target { Some(connection) } else { None }
     }
 
-    /// Whether the client wants no answer, so that none needs to be built.
+    /// Whether the request is oneway, so that no response needs to be built.
     #[must_use]
     pub fn is_oneway(&self) -> bool {
         self.oneway
@@ -182,13 +183,13 @@ impl ReplySlot {
         self.bytes
     }
 
-    /// When the request passed its gate; none when it passed none.
+    /// Returns the time at which a gate admitted the request, or `None` if it passed no gate.
     #[must_use]
     pub fn entered(&self) -> Option<Duration> {
         self.gate.as_ref().map(|(_, ticket)| ticket.entered)
     }
 
-    /// Lets `gate` know when the request is answered. A slot passes one gate.
+    /// Registers `gate` to be notified of the response. A slot passes at most one gate.
     pub fn pass(&mut self, gate: Arc<dyn Gate>, ticket: Ticket) {
         assert!(self.gate.is_none(), "a request passes one gate");
         self.gate = Some((gate, ticket));
@@ -211,7 +212,7 @@ impl ReplySlot {
                 connection.end_request(self.bytes, (!self.oneway).then_some(response), self.holds_read_permit, writer);
             }
             Target::Local(sender) => {
-                // A caller that went away needs no answer.
+                // The caller may have stopped waiting.
                 let _ = sender.send(response.build());
             }
         }
@@ -221,23 +222,24 @@ impl ReplySlot {
 impl Drop for ReplySlot {
     fn drop(&mut self) {
         if self.target.is_some() {
-            let remark = "the request was given up before it was answered, whoever worked on it is stopping or has failed; try again";
+            let remark = "the request was given up before a response was sent, because its handler is stopping or has \
+                 failed; try again";
             let code = response::SYSTEM_ERROR;
             self.finish(Command { code, remark: Some(remark.to_owned()), ..Command::default() }, true, Writer::Task);
         }
     }
 }
 
-/// An answer that has not gone out yet. Dropping it leaves it to the connection's task.
+/// A queued response that has not been written yet. Dropping it wakes the connection's task to write it.
 ///
-/// To wake a task for each of two answers costs a second thread's wake-up, which is more than writing them. So who gives few answers at a time
-/// writes them himself.
-#[must_use = "who drops it wakes a task"]
+/// Waking a task may wake a second thread, which costs more than writing one or two responses. A responder with few
+/// responses therefore writes them itself.
+#[must_use = "dropping it wakes the connection's task to write the response"]
 #[derive(Debug)]
 pub struct UnsentResponse(Option<Connection>);
 
 impl UnsentResponse {
-    /// Writes it on this thread if the peer takes it at once.
+    /// Writes the response on this thread if the socket accepts it immediately.
     pub fn send(mut self) {
         if let Some(connection) = self.0.take() {
             connection.write_inline();

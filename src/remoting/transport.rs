@@ -1,4 +1,4 @@
-//! What all sockets of the process share: limits, budgets, identities, and how often they may log.
+//! State shared by all connections of the process: limits, budgets, connection ids and the log rate limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -13,16 +13,17 @@ use crate::protocol::frame::MAX_FRAME;
 const TOO_MANY_CONNECTIONS: &str =
     "too many are open in this process; see limits.connections and the limit of open files (ulimit -Hn)";
 
-/// One per process; ports and clients are made from it.
+/// The shared transport state. There is one per process, used by all ports and clients.
 #[derive(Debug)]
 pub struct Transport {
     limits: Limits,
     connection_ids: AtomicU64,
-    /// Open connections, both directions: [`Limits::connections`], or fewer where the process may not open so many files.
+    /// Open connections, both directions: [`Limits::connections`], or fewer where the process may not open so many
+    /// files.
     connection_limit: Arc<ConnectionLimit>,
-    /// Those who share the bytes of requests.
+    /// The number of lanes that share the request budget; see `set_lane_count`.
     lane_count: AtomicUsize,
-    /// Requests read and not answered.
+    /// Bytes of requests in flight.
     pub(super) requests: Budget,
     /// Frames that have not arrived completely.
     pub(super) partial: Budget,
@@ -33,10 +34,10 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// Nothing open yet.
+    /// Creates a transport without connections.
     ///
     /// # Panics
-    /// If `partial_bytes` has no room for two frames: the longest one could then wait for ever.
+    /// If `partial_bytes` is less than two maximum-length frames, because such a frame could then wait forever.
     #[must_use]
     pub fn new(limits: Limits) -> Arc<Transport> {
         assert!(limits.partial_bytes >= 2 * MAX_FRAME, "partial_bytes is less than two frames");
@@ -65,7 +66,7 @@ impl Transport {
         self.connection_limit.in_use()
     }
 
-    /// Bytes of requests that are not answered yet.
+    /// Returns the bytes of requests in flight.
     #[must_use]
     pub fn request_bytes(&self) -> usize {
         self.requests.used()
@@ -87,37 +88,39 @@ impl Transport {
         ConnectionId(self.connection_ids.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// How many lanes of brokers and of other owners of ports share [`Limits::request_bytes`]: a quarter of it belongs to each in equal parts, and of the rest
-    /// each may have as much as it leaves to others. So those that are stuck never take all, and one that is alone has plenty.
+    /// Sets the number of lanes (admission classes of brokers and other port owners) that share
+    /// [`Limits::request_bytes`]. A quarter is divided equally among them; of the rest, each may hold as much as
+    /// remains available to the others. Stalled lanes thus never take everything, and a single busy lane has plenty.
     pub fn set_lane_count(&self, lane_count: usize) {
         self.lane_count.store(lane_count.max(1), Ordering::SeqCst);
     }
 
-    /// Bytes of requests that one of them may hold now.
+    /// Returns the bytes of requests that one lane may hold now.
     pub(super) fn request_share(&self) -> usize {
         let guaranteed = self.limits.request_bytes / 4;
         let available = (self.limits.request_bytes - guaranteed).saturating_sub(self.requests.used());
         available.max(guaranteed / self.lane_count.load(Ordering::Relaxed))
     }
 
-    /// From now on at most so many connections are open, and never more than [`Limits::connections`]. Those that are stay.
+    /// Limits the number of open connections, to at most [`Limits::connections`]. Existing connections stay open.
     pub fn set_connection_limit(&self, connections: u64) {
         self.connection_limit.set_limit(connections.min(self.limits.connections));
     }
 
-    /// Each open connection has one of them.
+    /// Returns the limit from which each open connection holds a permit.
     pub(crate) fn connection_limit(&self) -> &Arc<ConnectionLimit> {
         &self.connection_limit
     }
 
-    /// Now and then whoever waits for bytes looks again.
+    /// Wakes all connections that wait for budget; called periodically because wakeups are batched.
     pub(super) fn wake_waiters(&self) {
         self.partial.wake_waiters();
         self.outbound.wake_waiters();
     }
 }
 
-/// Log lines that peers can cause: so many per sweep of any port, the rest is counted.
+/// Rate limit for log lines that peers can trigger: a fixed number between sweeps of any port. Further lines are only
+/// counted.
 #[derive(Debug, Default)]
 pub(super) struct LogRateLimiter {
     written: AtomicU32,
@@ -136,7 +139,7 @@ impl LogRateLimiter {
         allowed
     }
 
-    /// A new interval begins; returns how many lines were swallowed.
+    /// Starts a new interval and returns the number of lines suppressed in the previous one.
     pub(super) fn begin_interval(&self) -> u32 {
         self.written.store(0, Ordering::Relaxed);
         self.suppressed.swap(0, Ordering::Relaxed)

@@ -1,4 +1,4 @@
-//! What a command weighs while it waits to be written, and whether a frame can carry it.
+//! The weight of a command (the bytes charged to budgets while it is queued), and the frame length check.
 
 use crate::protocol::codes::response;
 use crate::protocol::command::{Command, FLAG_RESPONSE};
@@ -18,7 +18,7 @@ pub(super) fn weight(command: &Command) -> usize {
     BASE_WEIGHT + command.ext.held_bytes() + command.remark.as_ref().map_or(0, String::len) + command.body.len()
 }
 
-/// The answer itself, or, when no frame can carry it, one that says so.
+/// Returns the response, or an error response if it exceeds the maximum frame length.
 pub(super) fn or_too_long_error(response: Command) -> Command {
     let length = frame_length_max(&response);
     if length <= frame::MAX_FRAME {
@@ -31,7 +31,7 @@ pub(super) fn or_too_long_error(response: Command) -> Command {
         opaque: response.opaque,
         flag: FLAG_RESPONSE,
         remark: Some(format!(
-            "the answer of {length} bytes is longer than a frame may be ({} bytes), ask for less",
+            "the response of {length} bytes exceeds the maximum frame length ({} bytes); request less data",
             frame::MAX_FRAME
         )),
         serialization: response.serialization,

@@ -1,24 +1,25 @@
-//! Who must hold a message before its producer is told, and whether it may be stored at all. Pure.
+//! Acknowledgement policy: how many replicas must hold a message before the producer gets a response, and whether the
+//! message may be stored at all. This module does no I/O.
 //!
 //! ```text
-//! role, inSyncReplicas, .. + replicas alive and in sync -> admitted with so many acknowledgements | not enough replicas
+//! role, inSyncReplicas, .. + replicas alive and in sync -> number of acknowledgements needed | not enough replicas
 //! ```
 //!
-//! Follows Java's `CommitLog.asyncPutMessage`, `needHandleHA`, `calcNeedAckNums`. The numbers of
-//! the configuration count the leader; the numbers here do not.
+//! Follows Java's `CommitLog.asyncPutMessage`, `needHandleHA` and `calcNeedAckNums`. The configured counts include the
+//! leader; the returned number of acknowledgements does not.
 
 use crate::config::{Replication, Role};
 
-/// What is known of the group when a message comes.
+/// Replica counts of the group at the time a message arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaCounts {
-    /// Members alive as the NameServers know, the leader included.
+    /// Members that the NameServers list as alive, including the leader.
     pub alive: usize,
     /// Followers in sync, the leader not included.
     pub in_sync: usize,
 }
 
-/// A message may not be stored: fewer replicas are in sync than it needs.
+/// The error for a message that is rejected because too few replicas are in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("in-sync replicas not enough: {in_sync} of {needed}")]
 pub struct NotEnoughReplicas {
@@ -28,13 +29,13 @@ pub struct NotEnoughReplicas {
     pub needed: usize,
 }
 
-/// Followers that must acknowledge a message; 0 when nobody waits.
+/// Returns the number of followers that must acknowledge a message, or 0 if the producer need not wait.
 ///
-/// `waits` is what the producer said (`LONG_POLL_TIMEOUT`); `group` is known only with `enableSlaveActingMaster`, and only such a group is
-/// checked, as in Java.
+/// `wait_store_ok` is the producer's `WAIT` message property. `group` is known only with `enableSlaveActingMaster`, and
+/// as in Java the replica counts are checked only then.
 ///
 /// # Errors
-/// [`NotEnoughReplicas`] before anything is stored.
+/// Returns [`NotEnoughReplicas`] if the message must not be stored.
 pub fn needed(
     role: Role,
     options: &Replication,

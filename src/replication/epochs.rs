@@ -1,28 +1,32 @@
-//! Which leader wrote which part of a log, and where two logs part ways. Pure.
+//! Leader epochs: which leader wrote each part of a log, and where two logs diverge. This module does no I/O.
 //!
 //! ```text
 //!   leader    1: 0 ----------- 2: 300 ------ 4: 700 ----- end 900
 //!   follower  1: 0 ----------- 2: 300 ---------- 3: 800 - end 850
-//!   newest epoch both have: 2, with the same start; both hold it up to min(700, 800): the follower cuts back to 700
+//!   The newest common epoch is 2. Both hold it up to min(700, 800), so the follower truncates to 700.
 //! ```
 //!
-//! Follows Java's `EpochFileCache.findConsistentPoint` and its file. Unlike Java's, an epoch that begins
-//! where the one before it began replaces it: two elections without a write between them lose no number.
+//! Follows Java's `EpochFileCache.findConsistentPoint` and its file format. Unlike in Java, an epoch that starts at the
+//! same offset as the previous one replaces it, so the newer number is kept when two elections have no write between
+//! them.
 
 use std::fmt::Write as _;
 
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
-/// Epochs are numbered by the seconds since 2020, so that one which was lost with the end of a log is not begun again.
+/// Epoch numbers are seconds since this time (the start of 2020), so that the number of an epoch lost with a log's tail
+/// is not reused.
 const BASE_UNIX_SECOND: i64 = 1_577_836_800;
-/// Chance numbers the first epoch of a log, below the seconds of today: a master whose disk is replaced may be back within the second in which its slave's
-/// copy began, and what the slave has would be taken for its own.
+/// The first epoch of a log gets a random number up to this bound, which is below today's time-based numbers. A
+/// time-based number could repeat if a master's disk is replaced within a second, and the slave's old data would then
+/// be mistaken for the new master's.
 const FIRST_EPOCH_RANGE: u64 = 200_000_000;
-/// Where the clock does not help, chance keeps two lives apart that begin with the same copy.
+/// Bound of the random increment that is used when the clock is not ahead of the newest epoch. It keeps two
+/// incarnations that start from the same log from choosing the same number.
 const RANDOM_STEP_RANGE: u64 = 1_000;
 
-/// What the numbers of epochs depend on that begin in one life.
+/// The start time and random value from which one broker incarnation derives its epoch numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EpochSeed {
     second: i32,
@@ -30,37 +34,37 @@ pub struct EpochSeed {
 }
 
 impl EpochSeed {
-    /// Of a life that begins now.
+    /// Creates the seed for an incarnation that starts at `now`.
     #[must_use]
     pub fn new(now: Millis, random: u64) -> EpochSeed {
         let second = i32::try_from(now.0 / 1_000 - BASE_UNIX_SECOND).unwrap_or(0).max(0);
         EpochSeed { second, random }
     }
 
-    /// From 1 to as many numbers as there are.
+    /// Returns the seed's random number in `1..=range`.
     fn draw(self, range: u64) -> i32 {
         i32::try_from(self.random % range).unwrap_or(0) + 1
     }
 }
 
-/// The epochs of one log, oldest first; numbers and starts both grow.
+/// The epochs of one log, oldest first. Both their numbers and their start offsets increase.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Epochs {
     list: Vec<Epoch>,
 }
 
-/// The file does not hold epochs.
+/// The error for an invalid epoch file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line} of the epoch file is wrong: {reason}")]
+#[error("line {line} of the epoch file is invalid: {reason}")]
 pub struct EpochFileError {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The problem with the line.
     pub reason: &'static str,
 }
 
 impl Epochs {
-    /// Epochs in growing order; those that do not grow are left out.
+    /// Builds the list, skipping any epoch whose number or start offset does not increase.
     #[must_use]
     pub fn new(epochs: impl IntoIterator<Item = Epoch>) -> Epochs {
         let mut list: Vec<Epoch> = Vec::new();
@@ -72,39 +76,39 @@ impl Epochs {
         Epochs { list }
     }
 
-    /// All of them, oldest first.
+    /// Returns all epochs, oldest first.
     #[must_use]
     pub fn list(&self) -> &[Epoch] {
         &self.list
     }
 
-    /// The newest one.
+    /// Returns the newest epoch.
     #[must_use]
     pub fn newest(&self) -> Option<Epoch> {
         self.list.last().copied()
     }
 
-    /// The newest one that begins before a position.
+    /// Returns the newest epoch that starts before `position`.
     #[must_use]
     pub fn newest_before(&self, position: PhysicalOffset) -> Option<Epoch> {
         self.list.iter().rev().find(|epoch| epoch.start < position).copied()
     }
 
-    /// The number of the epoch a byte belongs to.
+    /// Returns the number of the epoch that contains the byte at `position`.
     #[must_use]
     pub fn number_at(&self, position: PhysicalOffset) -> Option<i32> {
         let after = self.list.partition_point(|epoch| epoch.start <= position);
         after.checked_sub(1).and_then(|index| self.list.get(index)).map(|epoch| epoch.number)
     }
 
-    /// Where the epoch that holds a byte ends, if another one follows it.
+    /// Returns the end of the epoch that contains `position`, or `None` if no later epoch exists.
     #[must_use]
     pub fn end_after(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let after = self.list.partition_point(|epoch| epoch.start <= position);
         self.list.get(after).map(|epoch| epoch.start)
     }
 
-    /// The number of the next epoch, above all others.
+    /// Returns a number for the next epoch that is greater than all existing ones.
     #[must_use]
     pub fn next_number(&self, seed: EpochSeed) -> i32 {
         match self.newest() {
@@ -114,32 +118,34 @@ impl Epochs {
         }
     }
 
-    /// A new epoch begins at the end of the log.
+    /// Adds an epoch that starts at the end of the log, replacing epochs that start at or after that offset.
     pub fn begin(&mut self, epoch: Epoch) {
         while let Some(last) = self.list.last().copied()
             && last.start >= epoch.start
         {
-            assert!(last.number < epoch.number, "epochs grow: {last:?} is followed by {epoch:?}");
+            assert!(last.number < epoch.number, "epoch numbers must increase: {last:?} is followed by {epoch:?}");
             self.list.pop();
         }
-        assert!(self.list.last().is_none_or(|last| last.number < epoch.number), "epochs grow");
+        assert!(self.list.last().is_none_or(|last| last.number < epoch.number), "epoch numbers must increase");
         self.list.push(epoch);
     }
 
-    /// The log was cut: epochs that begin behind its end never were.
+    /// Drops the epochs that start at or after `end`, after the log was truncated there.
     pub fn truncate(&mut self, end: PhysicalOffset) {
         self.list.retain(|epoch| epoch.start < end);
     }
 
-    /// Retention moved the beginning: the oldest epoch now begins there.
+    /// Drops the epochs that end at or before `first`, after retention has moved the start of the log there.
     pub fn trim_before(&mut self, first: PhysicalOffset) {
         let expired = self.list.partition_point(|epoch| epoch.start <= first).saturating_sub(1);
         self.list.drain(..expired);
     }
 
-    /// Up to where a follower's log agrees with its leader's; `None` when no epoch says so.
+    /// Returns the offset up to which this follower's log matches the leader's, or `None` if the epochs do not show
+    /// one.
     ///
-    /// Without an epoch in common a later leader has rewritten everything from its oldest epoch on: the logs agree before that.
+    /// If the logs share no epoch and all of the leader's epochs are newer, the leader has rewritten everything from
+    /// its oldest epoch on, and the logs match before that.
     #[must_use]
     pub fn consistent_point(
         &self,
@@ -156,11 +162,12 @@ impl Epochs {
         (is_later && own.start <= other.start && other.start <= end).then_some(other.start)
     }
 
-    /// As [`Epochs::consistent_point`] with a leader that the members of a group have elected: it is right whatever the numbers say.
+    /// Like [`Epochs::consistent_point`], but for an elected leader, whose log is authoritative regardless of the epoch
+    /// numbers.
     ///
-    /// Without an epoch in common, logs that begin at the same byte differ from there on: after two elections in an empty group the follower may have the
-    /// newer number, and what it wrote is committed nowhere. Logs that begin elsewhere say nothing of each other: that member must be removed
-    /// and added again.
+    /// Logs that share no epoch but start at the same offset diverge at that offset. After two elections in an empty
+    /// group the follower may have the newer epoch number, but what it wrote was never committed. Logs that start at
+    /// different offsets cannot be compared; that member must be removed and added again.
     #[must_use]
     pub fn consistent_point_with_elected(
         &self,
@@ -175,7 +182,7 @@ impl Epochs {
         self.common_epoch_end(end, leader, leader_end).or_else(common_start)
     }
 
-    /// Up to where both hold their newest common epoch.
+    /// Returns the offset up to which both logs hold their newest common epoch.
     fn common_epoch_end(
         &self,
         end: PhysicalOffset,
@@ -187,7 +194,8 @@ impl Epochs {
         Some(end_of(self, epoch.start, end).min(end_of(leader, epoch.start, leader_end)))
     }
 
-    /// The content of `epochFileCheckpoint`: number of lines, CRC of them, then `number-start` each.
+    /// Returns the content of `epochFileCheckpoint`: the number of epochs, a CRC of the epoch lines, then one
+    /// `number-start` line per epoch.
     #[must_use]
     pub fn to_file(&self) -> String {
         let mut lines = String::new();
@@ -198,10 +206,10 @@ impl Epochs {
         format!("{}\n{}\n{lines}", self.list.len(), crc(&lines))
     }
 
-    /// From that content; Java writes a CRC of 0 for "not checked".
+    /// Parses the content of `epochFileCheckpoint`. As in Java, a CRC of 0 is not checked.
     ///
     /// # Errors
-    /// [`EpochFileError`] with the line.
+    /// Returns [`EpochFileError`] with the number of the invalid line.
     pub fn from_file(text: &str) -> Result<Epochs, EpochFileError> {
         let error = |line, reason| EpochFileError { line, reason };
         let mut lines = text.lines();
@@ -214,14 +222,14 @@ impl Epochs {
             });
             let epoch = epoch.ok_or(error(index + 3, "not number-start"))?;
             if list.last().is_some_and(|last: &Epoch| last.number >= epoch.number || last.start >= epoch.start) {
-                return Err(error(index + 3, "not above the line before"));
+                return Err(error(index + 3, "not greater than the previous line"));
             }
             list.push(epoch);
             covered.push_str(line);
             covered.push('\n');
         }
         if list.len() != count {
-            return Err(error(1, "another number of epochs follows"));
+            return Err(error(1, "the count does not match the number of epochs"));
         }
         if stored_crc != 0 && stored_crc != crc(&covered) {
             return Err(error(2, "the CRC does not match"));
@@ -230,7 +238,7 @@ impl Epochs {
     }
 }
 
-/// Java's `UtilAll.crc32`: without the highest bit.
+/// Computes a CRC-32 with the highest bit cleared, like Java's `UtilAll.crc32`.
 fn crc(lines: &str) -> u32 {
     crc32fast::hash(lines.as_bytes()) & 0x7FFF_FFFF
 }
@@ -299,7 +307,7 @@ mod tests {
             Epochs::default().next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + 300_000_000) * 1_000), random))
         };
         assert_eq!([first(0), first(1_000), first(FIRST_EPOCH_RANGE - 1)], [1, 1_001, 200_000_000]);
-        // What the first master wrote is not the second one's.
+        // The first master's data must not be mistaken for the second master's.
         let (slave, master) = (epochs(&[(first(7), 0)]), epochs(&[(first(3_000_007), 0)]));
         let consistent_point =
             |own: &Epochs, other: &Epochs| own.consistent_point(PhysicalOffset(900), other, PhysicalOffset(80));
@@ -335,8 +343,8 @@ mod tests {
         assert_eq!(Epochs::from_file("2\n0\n1-0\n3-300\n"), Ok(list));
         let error = |line, reason| Err(EpochFileError { line, reason });
         assert_eq!(Epochs::from_file("2\n1\n1-0\n3-300\n"), error(2, "the CRC does not match"));
-        assert_eq!(Epochs::from_file("3\n0\n1-0\n3-300\n"), error(1, "another number of epochs follows"));
-        assert_eq!(Epochs::from_file("2\n0\n1-0\n1-300\n"), error(4, "not above the line before"));
+        assert_eq!(Epochs::from_file("3\n0\n1-0\n3-300\n"), error(1, "the count does not match the number of epochs"));
+        assert_eq!(Epochs::from_file("2\n0\n1-0\n1-300\n"), error(4, "not greater than the previous line"));
         assert_eq!(Epochs::from_file(""), error(1, "not a number of epochs"));
     }
 }

@@ -1,12 +1,12 @@
-//! The follower's end of its link to the leader. Pure.
+//! State machine of the follower's end of a replication link. This module does no I/O.
 //!
 //! ```text
-//!  Parted --connect--> Greeting --welcome: agree, cut back--> Following --frame at the end--> append, report
-//!    ^                    |  \--Java's first frame-----------/    |
-//!    +---- lost, silent, nonsense: at once, then 0.1 s .. 1 s ----+
+//!  Disconnected --connect--> Handshaking --welcome: compare, truncate--> Following --frame--> append, report
+//!    ^                          |  \--a Java master's first frame-------/    |
+//!    +-- closed, idle or invalid: retry at once, then after 0.1 s .. 1 s ----+
 //! ```
 //!
-//! Follows Java's `DefaultHAClient`, but reports at once instead of after 5 s, and comes back at once instead of after 5 s.
+//! Follows Java's `DefaultHAClient`, but reports its offset and reconnects immediately instead of after 5 s.
 
 use super::epochs::Epochs;
 use super::sender::{LinkCloseReason, LinkOptions, LogState};
@@ -14,44 +14,46 @@ use crate::protocol::ha::{Dialect, Hello, Report, TransferHeader, Welcome};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
-/// The first pause after a second failure in a row, and the longest: a master that is back waits for its slaves a few seconds.
+/// Initial and maximum reconnect delay, used from the second consecutive failure on. The maximum is short because a
+/// restarted master waits only a few seconds for its slaves.
 const RECONNECT_DELAY_MILLIS: (i64, i64) = (100, 1_000);
 
-/// The longest within a DLedger group: a leader that was just elected opens in a moment, and nothing is committed before.
+/// Maximum reconnect delay in a DLedger group, in milliseconds. A new leader is ready almost at once, and commits
+/// nothing until followers connect.
 const DLEDGER_RECONNECT_DELAY_MAX: i64 = 200;
 
-/// A Java leader says nothing of its log, so a follower asks it for the newest of its own bytes too: whoever has others, or none there, is
-/// not whom it has followed.
+/// Number of already replicated bytes that a follower requests again from a Java leader, which does not describe its
+/// log. If the leader has different bytes there, or none, it is not the leader that this log came from.
 const COMPARED_BYTES: i64 = 4_096;
 
-/// What to do now.
+/// The follower's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Connect to the leader.
     Connect,
-    /// Send a report.
+    /// Report the replicated offset to the leader.
     Report(Report),
-    /// Nothing until then, unless something happens.
+    /// Wait until the given time or until the next event.
     Wait {
-        /// When to ask again.
+        /// When to call `step` again.
         until: Moment,
     },
 }
 
-/// What a greeting led to.
+/// The outcome of the handshake with the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HandshakeResult {
-    /// This log must be cut back to here before anything is appended.
+    /// The offset to which the local log must be truncated before anything is appended.
     pub truncate_to: Option<PhysicalOffset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// No link; the next attempt is due then.
+    /// Not connected. The next attempt is due at `retry_at`.
     Disconnected { retry_at: Moment },
-    /// Connected, the leader has not said anything.
+    /// Connected, and waiting for the leader's first response.
     Handshaking,
-    /// Bytes come.
+    /// Receiving the leader's log.
     Following { dialect: Dialect },
 }
 
@@ -60,28 +62,28 @@ enum State {
 pub struct Follower {
     options: LinkOptions,
     broker: BrokerId,
-    /// That of the link, within a DLedger group.
+    /// Term of the link, in a DLedger group.
     term: Option<Term>,
     state: State,
-    /// Links lost without a frame between them.
+    /// Number of consecutive links that were lost without receiving a frame.
     failures: u32,
-    /// Where the next frame must begin; `None` takes the first one wherever it begins.
+    /// Offset at which the next frame must start. `None` accepts a first frame at any offset.
     next: Option<PhysicalOffset>,
-    /// The end of this log, until a Java leader has shown that it has bytes before that.
+    /// End of the local log, kept until a Java leader's first frame shows that it has bytes before that offset.
     overlap_end: Option<PhysicalOffset>,
-    /// A frame has come on this link.
+    /// Whether a frame has arrived on this link.
     has_received_frame: bool,
     /// The epoch of the newest frame.
     epoch: i32,
     reported: Option<PhysicalOffset>,
-    /// Frames refused by the log when the link was made.
+    /// The log's count of rejected frames when the link was opened.
     rejected_frames: u64,
     last_sent: Moment,
     last_received: Moment,
 }
 
 impl Follower {
-    /// A follower without a link.
+    /// Creates a disconnected follower.
     #[must_use]
     pub fn new(options: LinkOptions, broker: BrokerId, now: Moment) -> Follower {
         Follower {
@@ -101,13 +103,13 @@ impl Follower {
         }
     }
 
-    /// Whether bytes come.
+    /// Returns whether the handshake is complete and the leader's log is being received.
     #[must_use]
     pub fn is_following(&self) -> bool {
         matches!(self.state, State::Following { .. })
     }
 
-    /// The leader's address changed: the next attempt is due now.
+    /// Makes the next connection attempt due now, because the leader's address has changed.
     pub fn on_leader_changed(&mut self, now: Moment) {
         self.failures = 0;
         if let State::Disconnected { retry_at } = &mut self.state {
@@ -115,12 +117,12 @@ impl Follower {
         }
     }
 
-    /// The next link will be of this term, within a DLedger group.
+    /// Sets the term of the next link, in a DLedger group.
     pub fn set_term(&mut self, term: Option<Term>) {
         self.term = term;
     }
 
-    /// A connection stands; what to send first.
+    /// Starts the handshake on a new connection and returns the hello to send.
     pub fn on_connected(&mut self, now: Moment, log: &LogState) -> Hello {
         self.state = State::Handshaking;
         (self.last_sent, self.last_received) = (now, now);
@@ -133,21 +135,22 @@ impl Follower {
         Hello { broker, end: self.start_offset(log), port: self.options.port, term: self.term }
     }
 
-    /// Where a Java leader is to begin: never in a file before the newest, which it may have deleted.
+    /// Returns the offset from which a Java leader should send. It is never before the newest file, because the leader
+    /// may have deleted older files.
     fn start_offset(&self, log: &LogState) -> PhysicalOffset {
         if self.term.is_some() {
             return log.end;
         }
         let file_start = PhysicalOffset(log.end.0 - log.end.0.rem_euclid(log.segment_bytes));
-        // To a Java leader 0 means "whatever you like".
+        // Avoid offset 0, which lets a Java leader choose where to start.
         let from = PhysicalOffset((log.end.0 - COMPARED_BYTES).max(1));
         from.max(file_start).max(log.first).min(log.end)
     }
 
-    /// The leader is one of ours.
+    /// Handles the welcome of a leader that sends its epochs, and works out where the logs diverge.
     ///
     /// # Errors
-    /// Why this log cannot follow that leader.
+    /// Returns the reason why this log cannot follow that leader.
     pub fn on_welcome(
         &mut self,
         now: Moment,
@@ -170,17 +173,17 @@ impl Follower {
         };
         let consistent_point = match consistent_point {
             Some(consistent_point) => consistent_point,
-            // A log that a Java master wrote has no epochs; as in Java its bytes are believed.
+            // A log replicated from a Java master has no epochs. As in Java, its bytes are trusted.
             None if log.epochs.list().is_empty() && log.end <= welcome.end => log.end,
             None if self.term.is_some() => return Err(no_epoch_in_common(log, &leader)),
-            // They agree on nothing; whether this one is given up is not decided here.
+            // The logs have nothing in common. The broker decides whether the local log is discarded.
             None => log.first,
         };
         self.next = Some(consistent_point);
         Ok(HandshakeResult { truncate_to: (consistent_point < log.end).then_some(consistent_point) })
     }
 
-    /// The leader answered in Java's dialect: it took the greeting for the first report.
+    /// Handles a response in Java's protocol, which means that the leader took the hello for the first offset report.
     pub fn on_java_response(&mut self, now: Moment, log: &LogState) {
         self.last_received = now;
         self.state = State::Following { dialect: Dialect::Java };
@@ -190,10 +193,10 @@ impl Follower {
         self.overlap_end = Some(log.end);
     }
 
-    /// A frame begins.
+    /// Checks and records the header of a received frame.
     ///
     /// # Errors
-    /// Why the link must be closed.
+    /// Returns the reason why the link must be closed.
     pub fn on_frame(&mut self, now: Moment, header: &TransferHeader) -> Result<(), LinkCloseReason> {
         self.last_received = now;
         if header.confirms().is_some() {
@@ -213,7 +216,7 @@ impl Follower {
         (self.failures, self.has_received_frame) = (0, true);
         if header.length > 0 {
             if self.next.is_none() && header.at.0 > 0 && self.state == (State::Following { dialect: Dialect::Java }) {
-                tracing::warn!(from = %header.at, "a Java master sends a new slave only its newest file: older messages and timers are not here");
+                tracing::warn!(from = %header.at, "a Java master sends a new slave only its newest file: this slave lacks older messages and timers");
             }
             self.next = Some(header.at + i64::try_from(header.length).unwrap_or(0));
             self.epoch = header.epoch;
@@ -221,13 +224,14 @@ impl Follower {
         Ok(())
     }
 
-    /// What to do now.
+    /// Returns the follower's next action.
     ///
     /// # Errors
-    /// Why the link must be closed.
+    /// Returns the reason why the link must be closed.
     pub fn step(&mut self, now: Moment, log: &LogState) -> Result<Step, LinkCloseReason> {
         let dialect = match self.state {
-            // The greeting is a report to a Java leader, so it must not promise what a power failure may take.
+            // A Java leader treats the hello as an acknowledgement, so it must not cover bytes that a power failure
+            // could lose.
             State::Disconnected { .. } if log.durable < log.end => {
                 return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MILLIS.1) });
             }
@@ -238,12 +242,12 @@ impl Follower {
             State::Handshaking => None,
             State::Following { dialect } => Some(dialect),
         };
-        // Of what this member has now, nothing may be told to a leader of before: it may be another one's.
+        // Report nothing to the leader of an earlier term, because the log may now hold another leader's bytes.
         if log.term != self.term {
             return Err(LinkCloseReason::TermMismatch { link: self.term, now: log.term });
         }
         if log.rejected_frames != self.rejected_frames {
-            // A frame came, and the log has not taken it: the next link would end as soon.
+            // The log rejected a frame. Delay the reconnect, because a new link would fail just as quickly.
             self.failures = self.failures.max(1);
             return Err(LinkCloseReason::AppendRejected);
         }
@@ -256,7 +260,7 @@ impl Follower {
             return Ok(Step::Wait { until: deadline });
         }
         let heartbeat = self.last_sent.plus(self.options.heartbeat_millis);
-        // What was cut away is not reported any more, what is not appended yet neither.
+        // Report neither bytes that were truncated nor bytes that are not appended yet.
         let end = self.next.map_or(log.durable, |next| log.durable.min(next));
         if self.reported.is_none_or(|reported| reported < end) || now >= heartbeat || now < self.last_sent {
             let end = self.reported.map_or(end, |reported| reported.max(end));
@@ -270,7 +274,7 @@ impl Follower {
         if self.term.is_some() { DLEDGER_RECONNECT_DELAY_MAX } else { RECONNECT_DELAY_MILLIS.1 }
     }
 
-    /// The link is gone, or could not be made.
+    /// Schedules a reconnect after the link was lost or could not be opened.
     pub fn on_disconnected(&mut self, now: Moment) {
         let delay = match self.failures {
             0 => 0,
@@ -283,7 +287,8 @@ impl Follower {
     }
 }
 
-/// An elected leader whose epochs begin later than those of this log had what they have in common, and has deleted it.
+/// Returns the close reason for logs without a common epoch. If the elected leader's epochs start later than the local
+/// ones, the leader has deleted the common part, which is a log gap.
 fn no_epoch_in_common(log: &LogState, leader: &Epochs) -> LinkCloseReason {
     match (log.epochs.list().first(), leader.list().first()) {
         (Some(own), Some(other)) if own.start < other.start => {
@@ -393,7 +398,7 @@ mod tests {
         assert_eq!(follower.on_frame(Moment(5_004), &header(1, 200, 50)), Err(expected));
         let refused = LogState { rejected_frames: 1, ..log(150, 150, &[(1, 0)]) };
         assert_eq!(follower.step(Moment(5_004), &refused), Err(LinkCloseReason::AppendRejected));
-        // Else two brokers of one process would do nothing else until it takes them.
+        // Without the delay, two brokers in one process would reconnect in a busy loop until the log accepts frames.
         let mut disconnected = follower.clone();
         disconnected.on_disconnected(Moment(5_004));
         assert_eq!(disconnected.step(Moment(5_004), &refused), Ok(Step::Wait { until: Moment(5_104) }));
@@ -435,14 +440,14 @@ mod tests {
         let mut member = follower(&own);
         member.on_welcome(Moment(1), &welcome(&[(1, 0), (3, 8_000)]), &own).unwrap();
         assert_eq!(member.on_frame(Moment(2), &header(1, 5_000, 50)), log_gap(100, 5_000));
-        // The epochs of that time are gone too.
+        // The leader has also deleted the epochs of the missing range.
         let refused = |list: &[(i32, i64)]| follower(&own).on_welcome(Moment(1), &welcome(list), &own).map(drop);
         assert_eq!(refused(&[(3, 8_000)]), log_gap(100, 8_000));
-        assert_eq!(refused(&[(3, 50)]), log_gap(100, 50), "its newest bytes were committed nowhere");
+        assert_eq!(refused(&[(3, 50)]), log_gap(100, 50), "the follower's newest bytes were never committed");
         let late = log_with(100, &[(1, 60)]);
         let nothing_missing = follower(&late).on_welcome(Moment(1), &welcome(&[(3, 0)]), &late).map(drop);
         assert_eq!(nothing_missing, Err(LinkCloseReason::NoCommonEpoch));
-        // What is missing in the midst of a link is a mistake, and costs nobody a log.
+        // A gap in the middle of a link is a protocol error and must not cause the log to be discarded.
         member.on_connected(Moment(3), &own);
         member.on_welcome(Moment(3), &welcome(&[(1, 0), (3, 8_000)]), &own).unwrap();
         member.on_frame(Moment(3), &header(1, 100, 50)).unwrap();
@@ -472,7 +477,7 @@ mod tests {
         let own = log(7_500, 7_500, &[]);
         let connected = || {
             let mut follower = Follower::new(OPTIONS, BrokerId(1), Moment(0));
-            // Of the newest file only.
+            // The overlap is limited to the newest file.
             assert_eq!(follower.on_connected(Moment(0), &own).end, PhysicalOffset(7_000));
             follower.on_java_response(Moment(1), &own);
             follower

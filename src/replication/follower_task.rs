@@ -1,4 +1,5 @@
-//! A follower's side of its link: finds the leader, hands what it sends to the broker, reports what the broker has.
+//! The follower's replication task: connects to the leader, passes received data to the broker, and reports the
+//! broker's offset.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,18 +19,18 @@ use crate::protocol::ha::{Dialect, LeaderInfo, Welcome};
 use crate::protocol::ids::{BrokerId, Moment};
 use crate::protocol::raft::Term;
 
-/// How long a leader may take to accept a connection and to answer a greeting. A Java master that is idle answers with its first
-/// heartbeat, after 5 s by default.
+/// Timeout for connecting to the leader. The handshake uses the link's idle timeout instead, because an idle Java
+/// master responds only with its first heartbeat, after 5 s by default.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Where the leader is.
+/// The location of the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEndpoint {
-    /// `host:port` of its HA port.
+    /// `host:port` of the leader's HA port.
     pub address: Option<String>,
-    /// When it is a broker of this process; goes before the address.
+    /// In-process link, if the leader is a broker of this process. Takes precedence over the address.
     pub local_link: Option<LocalLink>,
-    /// The term in which it leads, within a DLedger group.
+    /// The leader's term, in a DLedger group.
     pub term: Option<Term>,
 }
 
@@ -47,23 +48,23 @@ impl LeaderEndpoint {
     }
 }
 
-/// What a follower's link needs. `T` is what its broker knows of the leader.
+/// The task that replicates a leader's log to one broker. `T` is the broker's information about the leader.
 pub struct FollowerTask<T> {
-    /// Whose log it is, for logs.
+    /// Name of the broker, for logging.
     pub owner: Arc<str>,
     /// Clock and tasks.
     pub env: Env,
-    /// The end of the log, as the broker says.
+    /// The state of the local log, as published by the broker.
     pub log: watch::Receiver<LogState>,
-    /// The broker.
+    /// Mailbox for sending link events to the broker.
     pub broker: mailbox::Sender<LinkEvent>,
-    /// What is known of the leader.
+    /// The broker's current information about the leader.
     pub leader_source: watch::Receiver<T>,
-    /// Where that says it is.
+    /// Extracts the leader's location from that information.
     pub locate: fn(&T) -> LeaderEndpoint,
-    /// How links behave.
+    /// Timeouts and limits of the link.
     pub options: LinkOptions,
-    /// Who follows.
+    /// The follower's broker id.
     pub id: BrokerId,
 }
 
@@ -74,24 +75,24 @@ enum DisconnectReason {
     Closed(#[from] LinkCloseReason),
     #[error(transparent)]
     Link(#[from] LinkError),
-    #[error("nobody leads")]
+    #[error("there is no leader")]
     NoLeader,
     #[error("no connection within 3 s")]
     Timeout,
-    #[error("another broker leads")]
+    #[error("the leader has changed")]
     LeaderChanged,
-    #[error("the broker has ended")]
+    #[error("the broker has stopped")]
     BrokerStopped,
 }
 
-/// A link that stands.
+/// An established replication link.
 struct Link {
     frames: FrameSource,
     reports: ReportSink,
 }
 
 impl<T> FollowerTask<T> {
-    /// Follows until the tasks are told to end, or the broker does.
+    /// Replicates until the tasks are cancelled or the broker stops.
     pub async fn run(mut self) {
         let tasks = self.env.tasks.clone();
         tokio::select! {
@@ -110,10 +111,12 @@ impl<T> FollowerTask<T> {
                     self.wait_for_retry(&mut follower, until).await?;
                     continue;
                 }
-                Ok(Step::Report(_)) | Err(_) => unreachable!("without a link nothing is sent and nothing is closed"),
+                Ok(Step::Report(_)) | Err(_) => {
+                    unreachable!("a disconnected follower neither reports nor closes a link")
+                }
             }
             let leader = (self.locate)(&self.leader_source.borrow_and_update());
-            // What is known and what the log says change one after the other.
+            // The leader information and the log state are published separately, so wait until they agree.
             if !leader.is_known()
                 || leader.term != state.term
                 || state.controller_mode.is_some_and(|me| !me.knows_master)
@@ -131,7 +134,7 @@ impl<T> FollowerTask<T> {
             };
             follower.on_disconnected(self.now());
             match &reason {
-                // Nothing says up to where they agree; what becomes of this log is not decided here.
+                // The point of divergence is unknown. The broker decides whether the local log is discarded.
                 DisconnectReason::Closed(LinkCloseReason::LeaderLogShorter { .. }) => {
                     self.notify_broker(LinkEvent::Truncate { to: state.first, term: None }).await?;
                 }
@@ -170,7 +173,7 @@ impl<T> FollowerTask<T> {
         follower: &mut Follower,
         leader: &LeaderEndpoint,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
-        // A leader that was replaced may never answer.
+        // Abandon the attempt if the term changes, because a replaced leader may never respond.
         let mut log = self.log.clone();
         let replaced = async move { log.wait_for(|log| log.term != leader.term).await.is_ok() };
         let (link, dialect, leader_info) = tokio::select! {
@@ -181,7 +184,7 @@ impl<T> FollowerTask<T> {
         self.receive(follower, leader, link).await
     }
 
-    /// Connects, greets and agrees on where to begin.
+    /// Connects to the leader, performs the handshake and agrees on the start offset.
     async fn connect(
         &mut self,
         follower: &mut Follower,
@@ -208,7 +211,7 @@ impl<T> FollowerTask<T> {
                 handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis })??;
             self.reconcile_log(follower, &welcome).await?;
             let link = Link { frames: FrameSource::AutoSwitch(frames), reports: ReportSink::AutoSwitch(reports) };
-            // To the broker it is a leader with epochs, like one of ours.
+            // The broker treats this master like a mqcontainer leader, because both send epochs.
             return Ok((link, Dialect::Ours, welcome.reign));
         }
         let is_learner = state.controller_mode.is_some_and(|controlled| controlled.is_learner);
@@ -236,14 +239,14 @@ impl<T> FollowerTask<T> {
         Ok((Link { frames, reports }, dialect, leader_info))
     }
 
-    /// Cuts the log back to what the leader has too.
+    /// Truncates the local log to the part that it shares with the leader.
     async fn reconcile_log(&mut self, follower: &mut Follower, welcome: &Welcome) -> Result<(), DisconnectReason> {
         let state = self.log.borrow_and_update().clone();
         let result = follower.on_welcome(self.now(), welcome, &state)?;
         let epochs = Epochs::new(welcome.epochs.iter().copied());
         let term = welcome.reign.map(|leader_info| leader_info.term);
         let Some(to) = result.truncate_to else { return self.finish_handshake(epochs, welcome).await };
-        tracing::debug!(broker = %self.owner, from = %state.end, %to, leader = %welcome.end, "the leader has other bytes");
+        tracing::debug!(broker = %self.owner, from = %state.end, %to, leader = %welcome.end, "the local log has diverged from the leader's");
         self.notify_broker(LinkEvent::Truncate { to, term }).await?;
         let is_done =
             |log: &LogState| log.end <= to || log.rejected_frames != state.rejected_frames || log.term != term;
@@ -264,7 +267,8 @@ impl<T> FollowerTask<T> {
         }
     }
 
-    /// The leader's epochs are on disk before its first byte is asked for.
+    /// Has the broker save the leader's epochs, and waits for that. They must be on disk before the first byte is
+    /// requested.
     async fn adopt_epochs(&mut self, epochs: Epochs, term: Option<Term>) -> Result<(), DisconnectReason> {
         self.notify_broker(LinkEvent::AdoptEpochs { epochs: epochs.clone(), term }).await?;
         let is_done = |log: &LogState| log.epochs_saved && *log.epochs == epochs || log.term != term;
@@ -286,7 +290,7 @@ impl<T> FollowerTask<T> {
                     continue;
                 }
                 Step::Wait { until } => until,
-                Step::Connect => unreachable!("the link stands"),
+                Step::Connect => unreachable!("the link is already connected"),
             };
             let delay = self.time_until(until);
             tokio::select! {
@@ -296,12 +300,12 @@ impl<T> FollowerTask<T> {
                     let frame = frame?;
                     follower.on_frame(self.now(), &frame.header)?;
                     let (epoch, at) = (frame.header.epoch, frame.header.at);
-                    let news = match leader.term.zip(frame.header.confirms()) {
+                    let event = match leader.term.zip(frame.header.confirms()) {
                         Some((term, end)) => LinkEvent::Confirmed { term, end },
                         None if frame.body.is_empty() => LinkEvent::Heartbeat,
                         None => LinkEvent::Received { epoch, at, bytes: frame.body, term: leader.term },
                     };
-                    self.notify_broker(news).await?;
+                    self.notify_broker(event).await?;
                 }
                 changed = self.leader_source.changed() => {
                     changed.map_err(|_| DisconnectReason::BrokerStopped)?;
@@ -327,7 +331,7 @@ impl<T> FollowerTask<T> {
     }
 }
 
-/// Whatever was waited for, the link has ended when its term has.
+/// Fails if the term has changed while the link was waiting, since a link ends with its term.
 fn check_term(link: Option<Term>, log: &LogState) -> Result<(), LinkCloseReason> {
     if log.term == link { Ok(()) } else { Err(LinkCloseReason::TermMismatch { link, now: log.term }) }
 }

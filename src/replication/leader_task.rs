@@ -1,4 +1,4 @@
-//! A leader's side of its links: accepts followers, sends them the log, tells the broker what they have.
+//! The leader's replication task: accepts followers, sends them the log, and reports their offsets to the broker.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -22,10 +22,11 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 use crate::store::{ReadError, ReadMode, View};
 
-/// Links of one leader. A group has a handful of members; more are strangers.
+/// Maximum number of links to one leader. A group has only a handful of members, so more connections cannot be
+/// followers.
 const SESSIONS_MAX: u64 = 64;
 
-/// What a link has carried, for reports.
+/// Traffic statistics of one link, for status reports.
 #[derive(Debug, Default)]
 pub struct Traffic {
     rate: Mutex<Rate>,
@@ -33,7 +34,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Bytes of the last whole second.
+    /// Returns the bytes sent in the last complete second.
     #[must_use]
     pub fn per_second(&self, now: Moment) -> u64 {
         self.rate.lock().unwrap_or_else(PoisonError::into_inner).per_second(now)
@@ -43,30 +44,30 @@ impl Traffic {
         self.rate.lock().unwrap_or_else(PoisonError::into_inner).add(now, bytes);
     }
 
-    /// Where the next frame begins.
+    /// Returns the offset at which the next frame starts.
     #[must_use]
     pub fn next_offset(&self) -> PhysicalOffset {
         PhysicalOffset(self.next_offset.load(Ordering::Relaxed))
     }
 }
 
-/// What a leader's links need.
+/// The task that serves one broker's log to its followers.
 pub struct LeaderTask {
-    /// Whose log it is, for logs.
+    /// Name of the broker, for logging.
     pub owner: Arc<str>,
     /// Clock and tasks.
     pub env: Env,
-    /// The log.
+    /// Read access to the commit log.
     pub view: View,
-    /// For parts of it that are not in memory.
+    /// Blocking pool share for reading parts of the log that are not in memory.
     pub share: PoolShare,
-    /// Its end, as the broker says.
+    /// The state of the log, as published by the broker.
     pub log: watch::Receiver<LogState>,
-    /// The broker.
+    /// Mailbox for sending link events to the broker.
     pub broker: mailbox::Sender<LinkEvent>,
-    /// How links behave.
+    /// Timeouts and limits of the links.
     pub options: LinkOptions,
-    /// Where the leader takes requests.
+    /// The address on which the leader serves client requests.
     pub request_address: SocketAddr,
     next_session_id: AtomicU64,
     connection_limit: Arc<ConnectionLimit>,
@@ -81,12 +82,12 @@ enum DisconnectReason {
     Link(#[from] LinkError),
     #[error("the log cannot be read: {0}")]
     Read(String),
-    #[error("the broker has ended")]
+    #[error("the broker has stopped")]
     BrokerStopped,
 }
 
 impl LeaderTask {
-    /// The links of one broker.
+    /// Creates the task for one broker.
     #[must_use]
     pub fn new(
         owner: Arc<str>,
@@ -112,7 +113,8 @@ impl LeaderTask {
         })
     }
 
-    /// Serves followers until the tasks are told to end: those that connect to the port, and those of this process.
+    /// Serves followers until the tasks are cancelled, both those that connect to the HA port and those in this
+    /// process.
     pub async fn run(self: Arc<Self>, listener: Listener, mut calls: Receiver<local::ConnectRequest>) {
         let mut acceptor = listener.accept(&self.owner, &self.connection_limit);
         let cancelled = self.env.tasks.cancelled();
@@ -122,8 +124,8 @@ impl LeaderTask {
                 () = &mut cancelled => return,
                 () = self.broker.closed() => return,
                 Some(call) = calls.recv() => {
-                    if self.accepts_connections() && let Ok(place) = self.connection_limit.admit(&self.owner, None) {
-                        self.spawn_session(place, Arc::clone(&self).serve_local(call));
+                    if self.accepts_connections() && let Ok(permit) = self.connection_limit.admit(&self.owner, None) {
+                        self.spawn_session(permit, Arc::clone(&self).serve_local(call));
                     }
                 }
                 arrived = acceptor.next() => if let Ok(arrival) = arrived {
@@ -136,11 +138,14 @@ impl LeaderTask {
     fn on_accepted(self: &Arc<Self>, AcceptedConnection { stream, permit }: AcceptedConnection) {
         match self.accepts_connections() {
             true => self.spawn_session(permit, Arc::clone(self).serve_tcp(stream)),
-            false => tracing::debug!(broker = %self.owner, remote = %stream.remote(), "a follower comes too early"),
+            false => {
+                tracing::debug!(broker = %self.owner, remote = %stream.remote(), "a follower connected before this broker accepts followers")
+            }
         }
     }
 
-    /// Whether followers may say who they are. A member of a DLedger group that does not lead learns nothing from them.
+    /// Returns whether new connections may start a handshake. A DLedger member that is not the leader has no use for a
+    /// follower's hello.
     fn accepts_connections(&self) -> bool {
         let log = self.log.borrow();
         log.accepts_followers || log.term.is_none()
@@ -202,14 +207,14 @@ impl LeaderTask {
         let (remote, (reader, writer)) = (stream.remote(), stream.into_split());
         let opened = tokio::time::timeout(idle_timeout, auto_switch::ReportSource::open(reader)).await;
         let Ok(Ok((SlaveFrame::Hello { broker, from_last_file, is_learner }, reports))) = opened else {
-            return self.reject(remote, &"no greeting of a broker with enableControllerMode");
+            return self.reject(remote, &"expected the handshake of a broker with enableControllerMode");
         };
         let log = self.log.borrow().clone();
         if !log.accepts_followers {
             return self.reject(remote, &LinkCloseReason::TermMismatch { link: log.term, now: log.term });
         }
         let replica = if is_learner { Replica::Learner(broker) } else { Replica::Broker(broker) };
-        // To a sender, Java's dialect means that an empty slave gets the newest file only.
+        // Given Java's dialect, the sender sends an empty slave only the newest file.
         let dialect = if from_last_file { Dialect::Java } else { Dialect::Ours };
         let frames = FrameSink::AutoSwitch(auto_switch::FrameSink::new(writer, &log));
         self.run_session(dialect, (replica, Some(remote), log.term), None, ReportSource::AutoSwitch(reports), frames)
@@ -222,7 +227,7 @@ impl LeaderTask {
         let welcome = match self.welcome(call.hello) {
             Ok(welcome) => welcome,
             Err(reason) => {
-                tracing::debug!(broker = %self.owner, replica = %call.hello.broker, %reason, "follower turned away");
+                tracing::debug!(broker = %self.owner, replica = %call.hello.broker, %reason, "follower rejected");
                 return;
             }
         };
@@ -242,27 +247,31 @@ impl LeaderTask {
         .await;
     }
 
-    /// The broker may be one that waits for its slaves before it leads.
+    /// Reports a slave's hello to the broker, which may be waiting for its slaves before it becomes master.
     async fn report_hello(&self, hello: Hello, host: IpAddr) {
         if hello.term.is_none() {
             let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());
             let event = LinkEvent::SlaveConnected { slave: hello.broker, address, end: hello.end };
-            // A broker that has ended waits for nobody.
+            // The event does not matter if the broker has stopped.
             let _ended = self.broker.send(event).await;
         }
     }
 
     fn reject(&self, remote: SocketAddr, reason: &dyn std::fmt::Display) {
         match self.log.borrow().accepts_followers {
-            true => tracing::warn!(broker = %self.owner, %remote, %reason, "not a slave, closed"),
-            false => tracing::debug!(broker = %self.owner, %remote, %reason, "a follower comes too early"),
+            true => {
+                tracing::warn!(broker = %self.owner, %remote, %reason, "closed a connection that did not complete a slave's handshake")
+            }
+            false => {
+                tracing::debug!(broker = %self.owner, %remote, %reason, "a follower connected before this broker accepts followers")
+            }
         }
     }
 
-    /// Members of a DLedger group follow in the term in which this one leads, and nobody else follows it: what it says of its log
-    /// holds in that term.
+    /// Builds the response to a follower's hello. The follower's term must equal this leader's, because the log state
+    /// in the response is valid only for that term.
     fn welcome(&self, hello: Hello) -> Result<Welcome, LinkCloseReason> {
-        tracing::debug!(broker = %self.owner, replica = %hello.broker, end = %hello.end, "slave greets");
+        tracing::debug!(broker = %self.owner, replica = %hello.broker, end = %hello.end, "received a slave's hello");
         let log = self.log.borrow();
         if hello.term != log.term || !log.accepts_followers {
             return Err(LinkCloseReason::TermMismatch { link: hello.term, now: log.term });
@@ -298,16 +307,16 @@ impl LeaderTask {
         };
         let opened = session.opened;
         let is_unexpected = match &reason {
-            // Leaders change.
+            // A change of leader is normal.
             DisconnectReason::Closed(closed) => !matches!(closed, LinkCloseReason::TermMismatch { .. }),
             other => matches!(other, DisconnectReason::Link(LinkError::Frame(_))),
         };
         match is_unexpected {
-            true => tracing::warn!(broker = %self.owner, ?replica, ?remote, %reason, "slave turned away"),
-            false => tracing::info!(broker = %self.owner, ?replica, ?remote, %reason, "slave gone"),
+            true => tracing::warn!(broker = %self.owner, ?replica, ?remote, %reason, "slave rejected"),
+            false => tracing::info!(broker = %self.owner, ?replica, ?remote, %reason, "slave disconnected"),
         }
         if opened {
-            // The broker may have ended, which ends the session too.
+            // The send fails if the broker has stopped, which also ends the session.
             let _ended = self.broker.send(LinkEvent::Closed { session: id }).await;
         }
     }
@@ -316,7 +325,7 @@ impl LeaderTask {
         self.env.clock.monotonic().into()
     }
 
-    /// Bytes of the log; none when they are gone.
+    /// Reads up to `max` bytes of the log. Returns `None` if they have been deleted.
     async fn read(&self, at: PhysicalOffset, max: usize) -> Result<Option<Bytes>, DisconnectReason> {
         match self.view.log_bytes(at, max, ReadMode::CacheOnly) {
             Ok(bytes) => return Ok(bytes),
@@ -333,7 +342,7 @@ impl LeaderTask {
     }
 }
 
-/// One session while it runs.
+/// A running replication session with one follower.
 struct ActiveSession<'a> {
     leader: &'a Arc<LeaderTask>,
     id: SessionId,
@@ -369,7 +378,7 @@ impl ActiveSession<'_> {
                     self.queue_frame(now, step, frames).await?;
                     now
                 }
-                // The frame before is not out yet; should it never be, the follower's silence ends the link.
+                // The previous frame is still being sent. If it never completes, the idle timeout closes the link.
                 _ => self.sender.deadline(),
             };
             let delay = Duration::from_millis(until.since(now).max(1).unsigned_abs());
@@ -383,12 +392,12 @@ impl ActiveSession<'_> {
         }
     }
 
-    /// Takes the next frame out of the log.
+    /// Reads the next frame from the log and queues it for sending.
     async fn queue_frame(&mut self, now: Moment, step: Step, frames: &mut FrameSink) -> Result<(), DisconnectReason> {
         let (epoch, at, body) = match step {
             Step::Send { epoch, at, max } => match self.leader.read(at, max).await? {
                 Some(body) => (epoch, at, body),
-                // Deleted by retention a moment ago: the next step says so.
+                // Retention has just deleted these bytes. The next step reports the error.
                 None => return Ok(()),
             },
             Step::Heartbeat { epoch, at } => (epoch, at, Bytes::new()),
@@ -410,7 +419,7 @@ impl ActiveSession<'_> {
         } else {
             self.opened = true;
             let (replica, remote, term) = self.peer;
-            tracing::info!(broker = %self.leader.owner, ?replica, ?remote, from = %self.traffic.next_offset(), "slave follows");
+            tracing::info!(broker = %self.leader.owner, ?replica, ?remote, from = %self.traffic.next_offset(), "slave started replicating");
             let session = Session { replica, remote, since: now, start_offset: end, acknowledged: end, term };
             LinkEvent::Opened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
         };

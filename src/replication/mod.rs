@@ -1,23 +1,27 @@
-//! One replication engine for every way to choose a leader.
+//! Commit log replication, shared by all HA modes.
 //!
 //! ```text
 //!          leader                                              follower
 //!  store view --> sender (pure) --frames-->  link  --frames--> follower (pure) --> store.append_raw
-//!  progress   <-- reported      <--reports--       <--reports--  what is appended, or flushed
+//!  progress   <-- reported      <--reports--       <--reports--  appended or flushed offset
 //!     |
-//!     +--> ack: held by enough replicas --> producers are answered
+//!     +--> ack: held by enough replicas --> responses to producers
 //! ```
 //!
-//! The log is a row of bytes with a list of [`epochs`]. A follower fetches from its end, after it has cut back to the newest
-//! epoch it has in common with its leader, appends, and reports its end. Which leader, and when bytes count as confirmed, is for
-//! others to say: the configuration, a Controller or Raft.
+//! The log is a sequence of bytes with a list of [`epochs`]. A follower truncates its log to the newest epoch that it
+//! shares with the leader, fetches from its end, appends, and reports its new end. The configuration, a Controller or
+//! Raft decides which broker leads and when bytes count as confirmed.
 //!
-//! Within a DLedger group and under a Controller a link belongs to one term, which both ends have greeted with: it ends when one of them is in another, and what
-//! it still carries counts for nothing.
+//! In a DLedger group and in Controller mode, a link belongs to the term that both ends named in the handshake. The
+//! link ends when either end moves to another term, and data still in transit is ignored.
 //!
-//! Invariants: a follower appends only at its end; it reports only what it has appended and, with SYNC_FLUSH, synced, of an
-//! epoch that is on disk; a report acknowledges only what was sent on that link; a replica counts once.
-//! Must not know: brokers, requests, topics.
+//! Invariants:
+//! - A follower appends only at the end of its log.
+//! - A follower reports only bytes that it has appended (and fsynced, with SYNC_FLUSH) and whose epoch is on disk.
+//! - A report acknowledges only bytes that were sent on the same link.
+//! - Each replica is counted once.
+//!
+//! This module must not depend on brokers, requests or topics.
 
 pub mod ack;
 pub mod epochs;
@@ -41,51 +45,51 @@ use epochs::Epochs;
 use leader_task::Traffic;
 use progress::{Session, SessionId};
 
-/// What links tell the broker they belong to.
+/// An event that a replication link sends to its broker.
 #[derive(Debug)]
 pub enum LinkEvent {
-    /// A slave has come to the port for the log, whether it is let in or not.
+    /// A slave has connected to the HA port. It may still be rejected.
     SlaveConnected {
-        /// Its id.
+        /// The slave's broker id.
         slave: BrokerId,
-        /// Where it takes requests, if it says so.
+        /// The address on which the slave serves requests, if it sent one.
         address: Option<String>,
-        /// The end of its log.
+        /// End offset of the slave's log.
         end: PhysicalOffset,
     },
-    /// A follower has said where it begins.
+    /// A follower has reported its start offset, which opens its session.
     Opened {
-        /// Its link.
+        /// The follower's session.
         session: SessionId,
-        /// Who it is.
+        /// The follower's identity and offsets.
         info: Session,
-        /// What the link carries.
+        /// Traffic statistics of the link.
         traffic: Arc<Traffic>,
     },
     /// A follower has everything below `end`.
     Reported {
-        /// Its link.
+        /// The follower's session.
         session: SessionId,
-        /// Checked against what was sent.
+        /// The reported offset, already validated against what was sent.
         end: PhysicalOffset,
     },
-    /// A follower's link is gone.
+    /// A follower's link has closed.
     Closed {
-        /// Which.
+        /// The closed session.
         session: SessionId,
     },
-    /// The leader is found.
+    /// The link to the leader is established.
     Following {
-        /// Where.
+        /// The leader's address or description.
         leader: String,
-        /// How it speaks.
+        /// The protocol that the leader uses.
         dialect: Dialect,
-        /// What the leader of a DLedger group has said of itself.
+        /// The term and request address of a DLedger leader.
         leader_info: Option<LeaderInfo>,
     },
-    /// The leader's log has these epochs: they must be on disk before its bytes come.
+    /// The leader has sent its epochs. They must be saved before its bytes are received.
     AdoptEpochs {
-        /// All of them; none of a Java leader.
+        /// All of the leader's epochs. Empty for a Java leader.
         epochs: Epochs,
         /// The term of the link, within a DLedger group.
         term: Option<Term>,
@@ -97,47 +101,47 @@ pub enum LinkEvent {
         /// Where the leader's log begins.
         leader_start: PhysicalOffset,
     },
-    /// The logs have been compared: how far the leader's went when it welcomed this link of a DLedger group.
+    /// The logs have been compared on a link of a DLedger group.
     LogsCompared {
         /// The term of the link.
         term: Term,
-        /// The leader's end.
+        /// End offset of the leader's log when it accepted the link.
         end: PhysicalOffset,
     },
-    /// The log must be cut back before the leader's bytes can be appended.
+    /// The log must be truncated before the leader's bytes can be appended.
     Truncate {
-        /// Its new end.
+        /// The new end offset.
         to: PhysicalOffset,
         /// The term of the link, within a DLedger group.
         term: Option<Term>,
     },
-    /// The master that a Controller has elected says what consumers may see.
+    /// A master in Controller mode has sent its confirm offset.
     Confirmed {
         /// The term of the link.
         term: Term,
-        /// Everything below.
+        /// The offset below which consumers may see messages.
         end: PhysicalOffset,
     },
-    /// The leader lives and has nothing to send.
+    /// The leader is alive and has nothing to send.
     Heartbeat,
     /// Bytes of the leader's log.
     Received {
-        /// Who wrote them; 0 when the leader does not say.
+        /// The epoch of the bytes, or 0 if the leader sends no epochs.
         epoch: i32,
-        /// Where they belong.
+        /// The offset of the first byte.
         at: PhysicalOffset,
         /// The bytes.
         bytes: Bytes,
         /// The term of the link, within a DLedger group.
         term: Option<Term>,
     },
-    /// The link to the leader is gone, or could not be made.
+    /// The link to the leader was lost or could not be opened.
     Disconnected {
-        /// The leader.
+        /// The leader's address or description.
         leader: String,
-        /// Why.
+        /// The cause of the disconnect.
         reason: String,
-        /// Whether it is to follow another one now: then nothing is wrong.
+        /// Whether the link was closed to follow another leader, which is not an error.
         leader_changed: bool,
     },
 }

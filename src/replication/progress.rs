@@ -1,18 +1,19 @@
-//! How far each replica of a leader has come, and what that confirms. Pure.
+//! Replication progress of a leader's followers, and the offsets that enough of them hold. This module does no I/O.
 //!
 //! ```text
-//!   links (sessions)        replicas                 asked
+//!   links (sessions)        replicas                 result
 //!   s7 broker 1  900  ---\
 //!   s9 broker 1  950  ----> broker 1: 950  ---\
 //!   s8 10.0.0.7  400  ----> 10.0.0.7: 400  ----> held by 1 replica: 950, by 2: 400
 //! ```
 //!
-//! Invariants: an acknowledgement counts once for a replica, however many links it has (Java counts links, so a slave that
-//! reconnects counts twice); a report above what was sent to that link is no acknowledgement but nonsense, and ends the
-//! link; what a replica held once it does not hold less of later, except after a cut of this log.
+//! Invariants:
+//! - A replica counts once, however many links it has. (Java counts links, so a slave that reconnects counts twice.)
+//! - A report beyond what was sent on its link is invalid and closes the link.
+//! - A replica's acknowledged offset never decreases, unless this log is truncated.
 //!
-//! A replica of ours says its broker id. A Java slave says nothing: all that can be told apart is the host it comes from, so the Java
-//! slaves of one host count as one replica: that of its newest link.
+//! A mqcontainer replica sends its broker id. A Java slave does not, so only its host identifies it. All Java slaves on
+//! one host therefore count as one replica, represented by the newest link.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -20,23 +21,23 @@ use std::net::{IpAddr, SocketAddr};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
-/// One link to a follower, for the life of the broker.
+/// Identifies one link to a follower. Unique within a broker incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
-/// Whose link it is.
+/// The identity of the replica behind a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Replica {
-    /// A broker of ours, by its id within the group.
+    /// A broker that has sent its id within the group.
     Broker(BrokerId),
-    /// A broker under a Controller that nobody waits for (`asyncLearner`).
+    /// A broker in Controller mode whose acknowledgements are never awaited (`asyncLearner`).
     Learner(BrokerId),
     /// Java slaves of one host.
     Host(IpAddr),
 }
 
 impl Replica {
-    /// A word for metrics: a broker's id, or a host.
+    /// Returns the label used in metrics: the broker id or the host.
     #[must_use]
     pub fn name(&self) -> String {
         match self {
@@ -46,25 +47,25 @@ impl Replica {
     }
 }
 
-/// One link.
+/// The leader's record of one link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// Whose it is.
+    /// The replica at the other end.
     pub replica: Replica,
-    /// Its other end; `None` for a broker of the same process.
+    /// The follower's socket address; `None` for a broker of the same process.
     pub remote: Option<SocketAddr>,
-    /// Since when.
+    /// When the session was opened.
     pub since: Moment,
-    /// The end the follower began with.
+    /// The follower's end offset when the session was opened.
     pub start_offset: PhysicalOffset,
-    /// The end it has reported.
+    /// The highest offset that the follower has reported.
     pub acknowledged: PhysicalOffset,
     /// The term of the link, within a DLedger group.
     pub term: Option<Term>,
 }
 
 impl Session {
-    /// The follower for reports: where it connects from, or for one of this process its id.
+    /// Returns the follower's name for status reports: its socket address, or its id if it is in this process.
     #[must_use]
     pub fn name(&self) -> String {
         match (self.remote, self.replica) {
@@ -82,17 +83,17 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// A link opened.
+    /// Adds a session.
     pub fn on_opened(&mut self, id: SessionId, session: Session) {
         self.sessions.insert(id, session);
     }
 
-    /// A link is gone.
+    /// Removes a session and returns it.
     pub fn on_closed(&mut self, id: SessionId) -> Option<Session> {
         self.sessions.remove(&id)
     }
 
-    /// A follower has everything below `end`; the caller has checked it against what was sent.
+    /// Records that a follower has everything below `end`. The caller has validated `end` against what was sent.
     pub fn on_report(&mut self, id: SessionId, end: PhysicalOffset) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.acknowledged = session.acknowledged.max(end);
@@ -104,14 +105,14 @@ impl Progress {
         self.sessions.iter().map(|(id, session)| (*id, session))
     }
 
-    /// The newest link of whoever speaks over this one.
+    /// Returns the newest session of the replica to which session `id` belongs.
     #[must_use]
     pub fn newest_session_of_replica(&self, id: SessionId) -> Option<(SessionId, &Session)> {
         let replica = self.sessions.get(&id)?.replica;
         self.sessions().filter(|(_, session)| session.replica == replica).last()
     }
 
-    /// What each replica holds, the one that holds most first.
+    /// Returns the acknowledged offset of each replica, highest first.
     #[must_use]
     pub fn replica_offsets(&self) -> Vec<PhysicalOffset> {
         let mut replicas: BTreeMap<Replica, PhysicalOffset> = BTreeMap::new();
@@ -119,7 +120,7 @@ impl Progress {
             let held = replicas.entry(session.replica).or_insert(session.acknowledged);
             *held = match session.replica {
                 Replica::Broker(_) | Replica::Learner(_) => session.acknowledged.max(*held),
-                // Only the newest of a host's links is known to belong to a slave that lives, and it comes last.
+                // Only a host's newest link is known to belong to a live slave, and it comes last in the iteration.
                 Replica::Host(_) => session.acknowledged,
             };
         }
@@ -128,8 +129,8 @@ impl Progress {
         held
     }
 
-    /// Up to where at least `replicas` followers hold the log; the leader itself is not among them. `None` when there are
-    /// not that many.
+    /// Returns the offset that at least `replicas` followers have reached, not counting the leader. Returns `None` if
+    /// there are fewer followers.
     #[must_use]
     pub fn offset_held_by(&self, replicas: usize) -> Option<PhysicalOffset> {
         match replicas.checked_sub(1) {
@@ -138,7 +139,7 @@ impl Progress {
         }
     }
 
-    /// Followers less than `gap_max` bytes behind `end` (Java: `inSyncSlaveNums`).
+    /// Returns the number of followers that are less than `gap_max` bytes behind `end` (Java: `inSyncSlaveNums`).
     #[must_use]
     pub fn in_sync_count(&self, end: PhysicalOffset, gap_max: i64) -> usize {
         self.replica_offsets().into_iter().filter(|held| end - *held < gap_max).count()

@@ -1,8 +1,8 @@
-//! Bytes per second, as Java's `FlowMonitor` counts them: those of the last whole second.
+//! Transfer rate of a link. As in Java's `FlowMonitor`, the rate is the byte count of the last complete second.
 
 use crate::protocol::ids::Moment;
 
-/// A count that starts anew each second.
+/// A byte counter with one-second windows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rate {
     window_start: Moment,
@@ -11,25 +11,25 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// So many bytes were carried.
+    /// Records transferred bytes.
     pub fn add(&mut self, now: Moment, bytes: usize) {
         self.roll_window(now);
         self.current += bytes as u64;
     }
 
-    /// Bytes of the second that is running.
+    /// Returns the bytes transferred so far in the current second.
     pub fn current(&mut self, now: Moment) -> u64 {
         self.roll_window(now);
         self.current
     }
 
-    /// Bytes of the last whole second.
+    /// Returns the bytes transferred in the last complete second.
     pub fn per_second(&mut self, now: Moment) -> u64 {
         self.roll_window(now);
         self.previous
     }
 
-    /// When the second that is running ends.
+    /// Returns the time at which the current second ends.
     #[must_use]
     pub fn next_second(&self) -> Moment {
         self.window_start.plus(1_000)

@@ -1,13 +1,14 @@
-//! The leader's end of one link: what to send next, what a report means. Pure.
+//! State machine of the leader's end of a replication link: decides what to send next and validates reports. This
+//! module does no I/O.
 //!
 //! ```text
-//!            hello, or Java's first report                 reports
-//! Greeting ------------------------------> Streaming next --------> acknowledged
-//!    |  silent: close                          | step: read and send | heartbeat | wait
+//!             first report                      further reports
+//! waiting ----------------------> streaming -------------------> acknowledged offset
+//!    | idle timeout: close            | step: read and send | heartbeat | wait
 //! ```
 //!
-//! Follows Java's `DefaultHAConnection`; unlike it, nothing is believed: a report above what was sent, one that goes back, or one from
-//! behind the end of the log ends the link.
+//! Follows Java's `DefaultHAConnection`, but validates reports. A report closes the link if it exceeds what was sent,
+//! is lower than an earlier one, or lies beyond the end of the log.
 
 use std::sync::Arc;
 
@@ -17,88 +18,90 @@ use crate::protocol::ha::{Dialect, Report, TransferHeader};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
-/// How a link behaves (`haSendHeartbeatInterval`, `haHousekeepingInterval`, `haTransferBatchSize`, `maxHaTransferByteInSecond`).
+/// Timeouts and limits of a link (`haSendHeartbeatInterval`, `haHousekeepingInterval`, `haTransferBatchSize`,
+/// `maxHaTransferByteInSecond`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkOptions {
-    /// Milliseconds after which a silent link carries a heartbeat.
+    /// Milliseconds without sending after which a heartbeat is sent.
     pub heartbeat_millis: i64,
-    /// Milliseconds after which a link that heard nothing is closed.
+    /// Milliseconds without receiving after which the link is closed.
     pub idle_timeout_millis: i64,
-    /// Most bytes of one frame.
+    /// Maximum bytes per frame.
     pub batch_bytes: usize,
-    /// Bytes per second, if they are limited.
+    /// Maximum bytes per second, if limited.
     pub flow_limit: Option<u64>,
-    /// Where the broker takes requests.
+    /// The port on which the broker serves requests.
     pub port: u16,
 }
 
-/// A log as links see it.
+/// The state of a log that the broker publishes to its links.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogState {
-    /// The oldest byte there is.
+    /// Offset of the oldest retained byte.
     pub first: PhysicalOffset,
-    /// The end of what is written.
+    /// End offset of the written bytes.
     pub end: PhysicalOffset,
-    /// Up to where a follower may acknowledge: written or, with SYNC_FLUSH, flushed.
+    /// Offset up to which a follower may acknowledge: the written end or, with SYNC_FLUSH, the flushed end.
     pub durable: PhysicalOffset,
-    /// Bytes of one file.
+    /// Size of one commit log file in bytes.
     pub segment_bytes: i64,
-    /// Who wrote what.
+    /// The log's leader epochs.
     pub epochs: Arc<Epochs>,
     /// Whether the epochs are on disk.
     pub epochs_saved: bool,
-    /// Frames of a leader that could not be appended so far.
+    /// Number of frames from a leader that could not be appended so far.
     pub rejected_frames: u64,
-    /// Counts what was heard of the leader that it follows; none when it follows nobody.
+    /// Number of contacts with the leader being followed, or `None` if the broker follows no leader.
     pub leader_contacts: Option<u64>,
-    /// Whether followers are let in: not by a leader that still looks for what only they have.
+    /// Whether followers are accepted. False while a master is still checking its slaves for data that only they have.
     pub accepts_followers: bool,
-    /// The present term within a DLedger group, the master epoch under a Controller.
+    /// The current term in a DLedger group, or the master epoch in Controller mode.
     pub term: Option<Term>,
-    /// Under a Controller.
+    /// Additional state in Controller mode.
     pub controller_mode: Option<ControllerModeState>,
 }
 
-/// What the links of a broker under a Controller have to know besides.
+/// Additional state that the links of a broker in Controller mode need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ControllerModeState {
-    /// The id that the Controller has given it.
+    /// The broker id assigned by the Controller.
     pub id: BrokerId,
-    /// Up to where consumers may see the log.
+    /// The confirm offset, up to which consumers may see the log.
     pub confirmed: PhysicalOffset,
     /// `asyncLearner`.
     pub is_learner: bool,
-    /// It follows a master that has said where its log is.
+    /// Whether the broker follows a master that has told it its HA address.
     pub knows_master: bool,
-    /// The master that it follows is Java's.
+    /// Whether the master is a Java broker.
     pub master_is_java: bool,
 }
 
-/// A slave is told at most this often what is confirmed: a frame for each message would double its work.
+/// Minimum interval between updates of the confirm offset to a slave. One update per message would double the slave's
+/// work.
 const CONFIRM_MILLIS: i64 = 10;
 
 /// Why a link is closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkCloseReason {
-    /// Nothing was heard for too long.
-    #[error("nothing heard for {millis} ms")]
+    /// Nothing was received within the idle timeout.
+    #[error("nothing received for {millis} ms")]
     IdleTimeout {
-        /// How long.
+        /// Time since anything was received.
         millis: i64,
     },
-    /// A report of bytes that were never sent, or that goes back.
-    #[error("it reports {reported}, between {acknowledged} and {sent} was expected")]
+    /// The follower reported bytes that were never sent, or a lower offset than before.
+    #[error("the follower reported offset {reported}, expected between {acknowledged} and {sent}")]
     InvalidReport {
-        /// What it says it has.
+        /// The reported offset.
         reported: PhysicalOffset,
-        /// What it said before.
+        /// The previously acknowledged offset.
         acknowledged: PhysicalOffset,
-        /// What was sent.
+        /// End offset of the bytes sent.
         sent: PhysicalOffset,
     },
     /// The follower has bytes that this log does not have.
     #[error(
-        "its log ends at {follower}, behind this one at {leader}: bytes were lost here or there; \
+        "the follower's log ends at {follower}, beyond the end of this log at {leader}: one of them lost data; \
          empty the store of the one that is wrong"
     )]
     FollowerAhead {
@@ -108,23 +111,26 @@ pub enum LinkCloseReason {
         leader: PhysicalOffset,
     },
     /// Retention deleted what the follower needs next.
-    #[error("its log ends at {follower}, this one begins at {first}: empty its store, it begins anew then")]
+    #[error(
+        "the follower's log ends at {follower}, but this log begins at {first}: empty the follower's store so that \
+         it resyncs"
+    )]
     FollowerTooFarBehind {
         /// The follower's end.
         follower: PhysicalOffset,
-        /// This log's beginning.
+        /// This log's start offset.
         first: PhysicalOffset,
     },
     /// The leader of a DLedger group has deleted what this log needs next.
-    #[error("the member's log ends at {end}, that of its leader begins at {first}: the member begins anew there")]
+    #[error("the member's log ends at {end}, but the leader's begins at {first}: the member resyncs from there")]
     LogGap {
         /// The end of the member's log.
         end: PhysicalOffset,
-        /// The leader's beginning.
+        /// Start offset of the leader's log.
         first: PhysicalOffset,
     },
-    /// The leader sent another part of the log than the next.
-    #[error("it sent bytes from {at}, {expected} was expected")]
+    /// The leader sent a frame that does not continue this log.
+    #[error("the leader sent bytes from offset {at}, expected {expected}")]
     UnexpectedOffset {
         /// Where the frame begins.
         at: PhysicalOffset,
@@ -132,25 +138,26 @@ pub enum LinkCloseReason {
         expected: PhysicalOffset,
     },
     /// A Java leader has nothing where this log has bytes.
-    #[error("it has no byte at {at}, where this log has some")]
+    #[error("the leader has no data at offset {at}, where this log has data")]
     LeaderLogShorter {
-        /// Where it was asked.
+        /// The requested offset.
         at: PhysicalOffset,
     },
     /// The two logs have no common epoch.
     #[error(
-        "the logs have no epoch in common: empty the store of the slave; a member of a DLedger group is taken out of it and added again"
+        "the logs have no epoch in common: empty the store of the slave; in a DLedger group, remove the member and \
+         add it again"
     )]
     NoCommonEpoch,
-    /// This side could not append what came.
-    #[error("the log did not take what came, see the log")]
+    /// The follower could not append the received bytes.
+    #[error("the received data could not be appended; see the broker's log output")]
     AppendRejected,
-    /// The link is of another term than this member or the other one, or of a leader that leads no more.
+    /// The link's term differs from that of this member or its peer, or the leader has stepped down.
     #[error("{}", describe_term_mismatch(*.link, *.now))]
     TermMismatch {
         /// The term of the link.
         link: Option<Term>,
-        /// The present one, or what the other side says.
+        /// This member's current term, or the term that the peer sent.
         now: Option<Term>,
     },
 }
@@ -158,21 +165,21 @@ pub enum LinkCloseReason {
 fn describe_term_mismatch(link: Option<Term>, now: Option<Term>) -> String {
     let describe = |term: Option<Term>| term.map_or_else(|| "no term".to_owned(), |term| format!("term {term}"));
     match link == now {
-        true => "the broker that was asked does not lead".to_owned(),
-        false => format!("the link is of {}, it is {} now", describe(link), describe(now)),
+        true => "the contacted broker is not the leader".to_owned(),
+        false => format!("the link has {}, but the broker now has {}", describe(link), describe(now)),
     }
 }
 
-/// What to do now.
+/// The sender's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Read so many bytes at most, and send them.
+    /// Read up to `max` bytes from the log and send them.
     Send {
-        /// Their epoch.
+        /// The epoch of the bytes.
         epoch: i32,
-        /// Where they begin.
+        /// The offset of the first byte.
         at: PhysicalOffset,
-        /// At most so many.
+        /// Maximum number of bytes to send.
         max: usize,
     },
     /// Send a heartbeat.
@@ -182,9 +189,9 @@ pub enum Step {
         /// Where the next frame will begin.
         at: PhysicalOffset,
     },
-    /// Nothing until then, unless something happens.
+    /// Wait until the given time or until the next event.
     Wait {
-        /// When to ask again.
+        /// When to call `step` again.
         until: Moment,
     },
 }
@@ -195,18 +202,18 @@ pub struct Sender {
     options: LinkOptions,
     dialect: Dialect,
     term: Option<Term>,
-    /// Where the next frame begins; `None` before the follower has said.
+    /// Offset at which the next frame starts; `None` before the follower's first report.
     next: Option<PhysicalOffset>,
     acknowledged: PhysicalOffset,
     last_sent: Moment,
     last_received: Moment,
     rate: Rate,
-    /// What the follower was last told to be confirmed, and when.
+    /// The confirm offset that was last sent to the follower, and the time of sending.
     confirmed: (PhysicalOffset, Moment),
 }
 
 impl Sender {
-    /// A link that has just opened, within a DLedger group in this term.
+    /// Creates the sender for a new link. `term` is the link's term in a DLedger group.
     #[must_use]
     pub fn new(options: LinkOptions, dialect: Dialect, term: Option<Term>, now: Moment) -> Sender {
         Sender {
@@ -222,22 +229,22 @@ impl Sender {
         }
     }
 
-    /// Where the next frame begins.
+    /// Returns the offset at which the next frame starts.
     #[must_use]
     pub fn next(&self) -> Option<PhysicalOffset> {
         self.next
     }
 
-    /// When the follower's silence ends the link.
+    /// Returns the time at which the link is closed if the follower sends nothing.
     #[must_use]
     pub fn deadline(&self) -> Moment {
         self.last_received.plus(self.options.idle_timeout_millis)
     }
 
-    /// A report came; returns up to where the follower holds the log.
+    /// Validates a report and returns the offset up to which the follower holds the log.
     ///
     /// # Errors
-    /// Why the link must be closed.
+    /// Returns the reason why the link must be closed.
     pub fn on_report(
         &mut self,
         now: Moment,
@@ -259,7 +266,8 @@ impl Sender {
         Ok(end)
     }
 
-    /// A leader that was deposed lets go of its followers, and one that leads again in another term agrees with them anew.
+    /// Fails if the link's term is over. A deposed leader drops its followers, and one that is re-elected needs a new
+    /// handshake with them.
     fn check_term(&self, log: &LogState) -> Result<(), LinkCloseReason> {
         let is_deposed = self.term.is_some() && !log.accepts_followers;
         match is_deposed || log.term != self.term {
@@ -270,7 +278,7 @@ impl Sender {
 
     fn start_offset(&self, end: PhysicalOffset, log: &LogState) -> Result<PhysicalOffset, LinkCloseReason> {
         if end.0 == 0 {
-            // Java sends an empty slave only the newest file; one of ours gets all there is.
+            // As in Java, an empty Java slave gets only the newest file. An empty mqcontainer slave gets the whole log.
             return Ok(match self.dialect {
                 Dialect::Java => PhysicalOffset(log.end.0 - log.end.0 % log.segment_bytes).max(log.first),
                 Dialect::Ours => log.first,
@@ -279,7 +287,8 @@ impl Sender {
         if end > log.end || end.0 < 0 {
             return Err(LinkCloseReason::FollowerAhead { follower: end, leader: log.end });
         }
-        // A member learns from that where it has to begin anew; an older release ends the link.
+        // The first frame's offset tells the member where to resync from. A member running an older release closes the
+        // link instead.
         if end < log.first && self.term.is_some() {
             return Ok(log.first);
         }
@@ -289,10 +298,10 @@ impl Sender {
         Ok(end)
     }
 
-    /// What to do now.
+    /// Returns the sender's next action.
     ///
     /// # Errors
-    /// Why the link must be closed.
+    /// Returns the reason why the link must be closed.
     pub fn step(&mut self, now: Moment, log: &LogState) -> Result<Step, LinkCloseReason> {
         self.check_term(log)?;
         let idle_millis = now.since(self.last_received);
@@ -332,26 +341,26 @@ impl Sender {
         Ok(Step::Wait { until })
     }
 
-    /// What is confirmed of the bytes that were sent, if the follower does not know yet.
+    /// Returns the confirm offset, limited to the bytes sent, if the follower has not been sent it yet.
     fn pending_confirm_offset(&self, log: &LogState) -> Option<PhysicalOffset> {
         let end = log.controller_mode?.confirmed.min(self.next?);
         (log.term == self.term && end > self.confirmed.0).then_some(end)
     }
 
-    /// The frame that tells it, if that goes out now.
+    /// Returns the header of a frame that updates the follower's confirm offset, if one is due now.
     pub fn confirmation(&mut self, now: Moment, log: &LogState) -> Option<TransferHeader> {
         let end = self.pending_confirm_offset(log).filter(|_| now.since(self.confirmed.1) >= CONFIRM_MILLIS)?;
         self.confirmed = (end, now);
         Some(TransferHeader::confirming(end))
     }
 
-    /// Bytes that may go out in the second that is running.
+    /// Returns the number of bytes that may still be sent in the current second.
     fn flow_allowance(&mut self, now: Moment) -> usize {
         let Some(limit) = self.options.flow_limit else { return usize::MAX };
         usize::try_from(limit.saturating_sub(self.rate.current(now))).unwrap_or(usize::MAX)
     }
 
-    /// A frame with so many bytes goes out; a heartbeat has none.
+    /// Records that a frame with `bytes` bytes is being sent. A heartbeat has 0 bytes.
     pub fn on_sent(&mut self, now: Moment, bytes: usize) {
         self.last_sent = now;
         self.rate.add(now, bytes);

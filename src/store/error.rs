@@ -1,4 +1,4 @@
-//! What can go wrong.
+//! Error types of the store.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,40 +7,40 @@ use super::files::owner::ForeignStore;
 use crate::env::is_disk_full;
 use crate::protocol::ids::PhysicalOffset;
 
-/// Why a store cannot be opened or cannot go on.
+/// An error that prevents a store from opening or from continuing.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The timer log is not as it was written.
-    #[error("{} is damaged or missing", path.display())]
+    /// A timer log file is corrupt or missing.
+    #[error("{} is corrupt or missing", path.display())]
     TimerLogCorrupt {
-        /// Its file.
+        /// The timer log file.
         path: PathBuf,
     },
-    /// A call of the file system failed.
+    /// A file system call failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The attempted operation, as a verb.
         action: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// The kernel's answer.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Another process, or another broker of this one, has the directory open.
+    /// Another process, or another broker in this process, has the directory open.
     #[error("{} is locked: another broker uses this store; stop it or give this broker its own {key}", path.display())]
     Locked {
-        /// The lock file, or the folder.
+        /// The lock file or the directory.
         path: PathBuf,
-        /// The configuration key that decides where it is.
+        /// The configuration key that sets the path.
         key: &'static str,
     },
-    /// The folder is another broker's.
+    /// The directory belongs to another broker.
     #[error("{0}")]
     ForeignStore(Box<ForeignStore>),
-    /// A file has not the configured length.
+    /// A file's size differs from the configured size.
     #[error(
-        "{} has {actual} bytes, configured are {expected} ({key}); set {key} to what the store was written with, \
-         or move the file away if it is a leftover",
+        "{} has {actual} bytes, but {expected} are configured ({key}); set {key} to the value that the store was \
+         written with, or move the file away if it is a leftover",
         path.display()
     )]
     FileSize {
@@ -53,49 +53,52 @@ pub enum Error {
         /// The configuration key that decides the length.
         key: &'static str,
     },
-    /// Something was made of a log that is not there.
+    /// The commit log is missing, although consume queues and a checkpoint derived from it exist.
     #[error(
-        "{} has no file of the commit log, but {} and {} were made of one: mount its disk or correct storePathCommitLog. If another \
-         broker of this name has the log: touch {}. If this one is to begin empty: remove {} and {} too",
+        "{} has no commit log files, but {} and {} were built from a commit log: mount its disk or correct \
+         storePathCommitLog. To resync from another broker of this name: touch {}. To start empty: remove {} and {} \
+         too",
         log.display(), queues.display(), checkpoint.display(), give_way.display(), queues.display(), checkpoint.display()
     )]
     MissingCommitLog {
-        /// Where it should be.
+        /// The configured commit log directory.
         log: PathBuf,
-        /// The folder of the queues.
+        /// The consume queue directory.
         queues: PathBuf,
-        /// The checkpoint.
+        /// The checkpoint file.
         checkpoint: PathBuf,
-        /// The mark of a broker that is to copy another one.
+        /// The marker file that makes the broker resync from another one.
         give_way: PathBuf,
     },
-    /// Too much was set aside and not looked at.
-    #[error("{} holds {kept} logs that were set aside: look at them and remove those that nobody needs", path.display())]
+    /// The quarantine directory holds too many logs. An operator must review and remove some.
+    #[error("{} holds {kept} quarantined logs: inspect them and remove those that are no longer needed", path.display())]
     QuarantineFull {
-        /// Their folder.
+        /// The quarantine directory.
         path: PathBuf,
-        /// How many there are.
+        /// The number of quarantined logs.
         kept: usize,
     },
     /// The commit log's files are not one unbroken sequence.
     #[error(
-        "{} is missing between the files of the commit log; restore it from a backup, \
-         or move all older files away to go on without their messages", path.display()
+        "{} is missing between the files of the commit log; restore it from a backup, or move all older files away \
+         to continue without their messages", path.display()
     )]
     MissingFile {
         /// The file that should be there.
         path: PathBuf,
     },
-    /// What the checkpoint says was flushed is not in the commit log any more, and nothing explains it.
+    /// A consume queue has an unexplained gap: messages that the checkpoint records as flushed are not in the commit
+    /// log.
     #[error(
-        "the consume queue of {topic} queue {queue} has a gap: {expected} expected, the commit log goes on with {found}"
+        "the consume queue of {topic} queue {queue} has a gap: expected offset {expected}, but the commit log \
+         continues with {found}"
     )]
     QueueGap {
         /// Topic.
         topic: String,
         /// Queue id.
         queue: i32,
-        /// The next queue offset by the consume queue.
+        /// The next queue offset according to the consume queue.
         expected: i64,
         /// The queue offset of the record.
         found: i64,
@@ -107,7 +110,7 @@ impl Error {
         move |source| Error::Io { action, path: path.to_owned(), source }
     }
 
-    /// A lock was not given; `key` decides where it is.
+    /// Converts a failure to take a lock. `key` is the configuration key that sets `path`.
     pub(super) fn lock(path: &Path, key: &'static str) -> impl FnOnce(io::Error) -> Error {
         move |error| match error.kind() {
             io::ErrorKind::WouldBlock => Error::Locked { path: path.to_owned(), key },
@@ -115,22 +118,22 @@ impl Error {
         }
     }
 
-    /// Whether the disk was full: the one failure that may go away by itself.
+    /// Returns whether the disk was full, which is the only failure that may clear by itself.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Error::Io { source, .. } if is_disk_full(source))
     }
 }
 
-/// Why messages were not stored. Nothing of the same [`super::Append`] was.
+/// The reason why an [`super::Append`] was rejected. None of its messages was stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// The record, or the batch with the space it needs in one file, is too large.
+    /// The record is too large, or the batch does not fit into one commit log file.
     #[error("the message has {size} bytes, at most {max} are allowed (maxMessageSize)")]
     MessageTooLarge {
         /// Bytes of the body or of the record.
         size: usize,
-        /// The limit it broke.
+        /// The limit that was exceeded.
         max: usize,
     },
     /// The properties do not fit into their 16-bit length.
@@ -139,7 +142,7 @@ pub enum AppendError {
         /// Bytes of the properties.
         size: usize,
     },
-    /// The topic cannot be the name of a folder of consume queues.
+    /// The topic is not valid as the name of a consume queue directory.
     #[error("{0}")]
     TopicInvalid(TopicError),
     /// The queue id is negative.
@@ -148,70 +151,72 @@ pub enum AppendError {
     /// Nothing to append.
     #[error("the batch has no message")]
     Empty,
-    /// A write or a sync of the log failed before; the store takes no writes until it is opened again.
-    #[error("the store takes no writes since an I/O error, restart the broker: {0}")]
+    /// An earlier write or fsync of the log failed. The store rejects writes until it is reopened.
+    #[error("the store rejects writes after an I/O error, restart the broker: {0}")]
     Poisoned(String),
-    /// No space left, or more used than `diskSpaceWarningLevelRatio` allows.
+    /// The disk has no space left, or its usage exceeds `diskSpaceWarningLevelRatio`.
     #[error("the disk is full: {0}")]
     DiskFull(String),
     /// The store is stopping.
     #[error("the store is stopping")]
     NotWritable,
-    /// The log is a copy of a master's, which alone takes messages.
-    #[error("this broker's log is a copy of its master's: send to the master")]
+    /// The store is a follower, and only the master accepts messages.
+    #[error("this broker replicates its master's log: send to the master")]
     NotLeading,
-    /// Bytes of a master for a store that takes messages itself.
-    #[error("this broker takes messages itself and copies no master's log")]
+    /// Replicated bytes were passed to a store that is the leader.
+    #[error("this broker accepts messages itself and does not replicate a master's log")]
     NotFollowing,
-    /// The end of the log is being moved, or a file of it is being made.
+    /// The log is being truncated, or one of its files is being created.
     #[error("the end of the log is being prepared, try again")]
     Busy,
-    /// A master's bytes do not go on where the copy ends.
+    /// The master's bytes do not start at the end of the replica's log.
     #[error(
-        "the master sends from {at}, but the copy ends at {end}: ask it for the bytes from there, or cut the copy back"
+        "the master sends from {at}, but the replica ends at {end}: request the bytes from there, or truncate the \
+         replica"
     )]
     NotAtEnd {
-        /// Where the bytes begin.
+        /// The offset at which the bytes start.
         at: PhysicalOffset,
-        /// Where they would have to.
+        /// The offset at which they must start.
         end: PhysicalOffset,
     },
-    /// The log cannot be cut back to a position that it does not hold.
+    /// The truncation offset lies outside the log.
     #[error(
-        "the log holds {first} to {end}, it cannot be cut back to {to}: give this broker an empty store to copy anew"
+        "the log spans {first} to {end} and cannot be truncated to {to}: give this broker an empty store so that it \
+         resyncs"
     )]
     TruncateOutOfRange {
-        /// Where it should be cut.
+        /// The requested truncation offset.
         to: PhysicalOffset,
-        /// Its beginning.
+        /// The start of the log.
         first: PhysicalOffset,
-        /// Its end.
+        /// The end of the log.
         end: PhysicalOffset,
     },
-    /// A cut would take what the group has committed.
+    /// The truncation would remove data that the group has committed.
     #[error(
-        "the log would be cut back to {to}, but its group has committed everything below {committed}: one of the members has lost \
-         committed messages; this one keeps them and stops"
+        "the log would be truncated to {to}, but its group has committed everything below {committed}: one of the \
+         members has lost committed messages; this one keeps them and stops"
     )]
     TruncateBelowCommitted {
-        /// Where it should be cut.
+        /// The requested truncation offset.
         to: PhysicalOffset,
-        /// What is committed.
+        /// The commit offset.
         committed: PhysicalOffset,
     },
-    /// The first bytes of a copy are not the start of a file of its own size.
+    /// The first bytes for an empty replica do not start at a boundary of its commit log files.
     #[error(
         "the master's newest file begins at {at}, which is no multiple of {segment_bytes}: \
          master and slave must have the same mappedFileSizeCommitLog"
     )]
     NotFileStart {
-        /// Where the bytes begin.
+        /// The offset at which the bytes start.
         at: PhysicalOffset,
-        /// Bytes of a log file here.
+        /// The local commit log file size.
         segment_bytes: i64,
     },
-    /// A master's bytes are not the records of their position.
-    #[error("what the master sent for position {position} is no record: {reason}")]
+    /// The master's bytes are not valid records for their position.
+    #[error("the master's data for position {position} is not a valid record: {reason}")]
     Corrupt {
         /// Start of the bad record.
         position: PhysicalOffset,
@@ -220,13 +225,13 @@ pub enum AppendError {
     },
 }
 
-/// Why a name from the network must not become a path.
+/// The reason why a topic name cannot be used as a directory name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicError {
-    /// No name.
+    /// The name is empty.
     #[error("the topic is empty")]
     Empty,
-    /// Longer than a file name may be.
+    /// The name exceeds the maximum length of a file name.
     #[error("the topic has {size} bytes, at most {max} are allowed")]
     TooLong {
         /// Its length in bytes.
@@ -234,15 +239,15 @@ pub enum TopicError {
         /// The limit.
         max: usize,
     },
-    /// Not usable as the name of a folder.
+    /// The name is `.` or `..`, or contains a path separator or a control character.
     #[error("the topic {0:?} contains a character that is not allowed")]
     Character(String),
 }
 
-/// Why a read gave nothing.
+/// The reason why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The device would be needed: ask again with [`super::Patience::Blocking`] where waiting is allowed.
+    /// The read would wait for the disk. Retry with `ReadMode::Blocking` where blocking is allowed.
     #[error("the bytes are not in memory")]
     WouldBlock,
     /// The read failed.

@@ -1,4 +1,5 @@
-//! Work that may block. The store says what should run, its owner runs it where waiting is allowed and gives the result back.
+//! Jobs: the store's blocking work. The store decides what should run. Its owner runs each job where blocking is
+//! allowed and passes the result back.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -24,10 +25,10 @@ use crate::protocol::ids::{Millis, PhysicalOffset};
 
 use super::commit_log::append::Chunk;
 
-/// More queue files than this are made durable by one sync of the file system instead of one each.
+/// With more queue files than this, one sync of the whole file system replaces the individual fsyncs.
 const INDIVIDUAL_FSYNCS_MAX: usize = 64;
 
-/// One piece of work. Jobs of one store may run at the same time and end in any order.
+/// One piece of blocking work. Jobs of one store may run concurrently and finish in any order.
 #[must_use]
 pub struct Job {
     pub(super) shared: Arc<Shared>,
@@ -42,7 +43,7 @@ pub struct JobDone {
 }
 
 impl JobDone {
-    /// Whether retention decides with it which files go.
+    /// Returns whether this is the result of a disk usage check, from which retention decides which files to delete.
     #[must_use]
     pub fn is_disk_check(&self) -> bool {
         matches!(self.result, WorkResult::CheckDisk(_))
@@ -50,56 +51,56 @@ impl JobDone {
 }
 
 pub(super) enum Work {
-    /// Make the log durable from one position to another.
+    /// Fsync a range of the commit log.
     SyncLog {
         from: PhysicalOffset,
         to: PhysicalOffset,
-        /// It is to be written down.
+        /// Whether to save `to` in the `durable` file afterwards.
         saves_durable: bool,
     },
-    /// Make a file of the log before it is needed.
+    /// Create a commit log file before it is needed.
     CreateSegment { base: i64 },
-    /// Have the kernel find pages for what will be written soon.
+    /// Make the kernel allocate pages for a range that will be written soon.
     Prefault { file: Arc<dyn File>, range: Range<u64> },
-    /// Bring memory into the queue and index files.
+    /// Write in-memory queue entries and index keys to their files.
     WriteTails(WriteTails),
-    /// Read the log again for dispatch: memory had no room to keep it.
+    /// Read records back from the log for dispatch, because they did not fit in memory.
     ReadBack { from: PhysicalOffset, to: PhysicalOffset, len: usize },
-    /// Look at ages of files and space of the disk.
+    /// Check file ages and disk usage.
     CheckDisk(DiskCheckInput),
-    /// Delete the oldest log files, and what points into them.
+    /// Delete the oldest commit log files, and the queue and index files that point into them.
     DeleteSegments { segments: Vec<i64>, log_start: PhysicalOffset },
-    /// Delete what points into log files that are gone.
+    /// Delete queue and index files that point only into deleted log files.
     CleanQueues { log_start: PhysicalOffset },
     /// Delete the queues of topics.
     DeleteTopics { topics: Vec<String>, checkpoint: Checkpoint },
-    /// Write down where queues end as another broker says, whose log had gone so far.
+    /// Save the max offsets that another broker reported when its log was at `position`.
     SaveQueueEnds { position: PhysicalOffset },
-    /// Look through records that are not dispatched for the numbers of their queues.
+    /// Scan the undispatched records for the next offset of each queue.
     ScanNextOffsets { from: PhysicalOffset, to: PhysicalOffset, deleted: HashMap<String, PhysicalOffset> },
-    /// Copy the end of the log before it is cut.
+    /// Copy the end of the log to the quarantine directory before a truncation.
     Quarantine { from: PhysicalOffset, dir: PathBuf },
-    /// Cut the end of the log back.
+    /// Truncate the log.
     Truncate { to: PhysicalOffset, checkpoint: Checkpoint },
     /// A step of the timer wheel.
     TimerStep(Box<TimerStep>),
-    /// The last job.
+    /// Flush and close the store. This is the last job.
     Stop(Stop),
 }
 
 pub(super) struct WriteTails {
-    /// Which queues' units; none at all when the store has failed, or only keys are to be written.
+    /// The queue tails to write. `None` if the store has failed or only index keys are to be written.
     pub(super) queues: Option<TailSelection>,
-    /// The gathered keys are to be written too: the name for a new index file, should one be needed.
+    /// If set, pending index keys are written too, and this is the name for a new index file if one is needed.
     pub(super) index_name: Option<u64>,
     pub(super) checkpoint_work: Option<CheckpointWork>,
 }
 
-/// Sync of everything that was written before, then the checkpoint.
+/// Fsyncs all queue and index files written so far, then saves the checkpoint.
 pub(super) struct CheckpointWork {
     pub(super) queue_files: Vec<QueueFile>,
     pub(super) index_files: Vec<u64>,
-    /// Queues whose files are to be freed of units that are gone.
+    /// Queues whose files must be trimmed of dropped entries.
     pub(super) shortened: Vec<Arc<Queue>>,
     /// `index_time` is filled in when the index is synced.
     pub(super) checkpoint: Checkpoint,
@@ -109,7 +110,7 @@ pub(super) struct Stop {
     pub(super) sync_range: (PhysicalOffset, PhysicalOffset),
     pub(super) tails: WriteTails,
     pub(super) wheel: Option<Box<TimerStep>>,
-    /// All that was written is in the queues: the next start needs no recovery.
+    /// Whether all confirmed records are in their queues, so that the next startup needs no crash recovery.
     pub(super) is_clean: bool,
     pub(super) lock: Option<Box<dyn LockGuard>>,
 }
@@ -132,11 +133,11 @@ pub(super) enum WorkResult {
     Stop(Result<(), Error>),
 }
 
-/// What of memory is in files now; a failure leaves the rest in memory.
+/// The result of `WriteTails`. After a failure, the unwritten data stays in memory.
 pub(super) struct TailsWritten {
-    /// Units that have left memory.
+    /// Number of queue entries that have left memory.
     pub(super) units: usize,
-    /// Files that were written and are not synced yet.
+    /// Files that were written but not yet fsynced.
     pub(super) files: Vec<QueueFile>,
     pub(super) index: Option<index::IndexWriteResult>,
     /// The checkpoint that is on disk now.
@@ -145,41 +146,43 @@ pub(super) struct TailsWritten {
 }
 
 impl Job {
-    /// The device whose sync this job is. One sync of it stands for such jobs of several brokers: [`Job::complete_as_synced`].
+    /// Returns the device if this job only fsyncs the log. One sync of the device can replace such jobs of several
+    /// brokers: see [`Job::complete_as_synced`].
     #[must_use]
     pub fn device(&self) -> Option<DeviceId> {
         self.device
     }
 
-    /// A word for logs and metrics.
+    /// Returns a short name for the job, for diagnostics and tests.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self.work {
             Work::SyncLog { .. } => "sync log",
             Work::CreateSegment { .. } => "create log file",
-            Work::Prefault { .. } => "take memory for log",
+            Work::Prefault { .. } => "prefault log",
             Work::WriteTails(_) => "write queues",
             Work::ReadBack { .. } => "read log",
-            Work::CheckDisk(_) => "survey disk",
+            Work::CheckDisk(_) => "check disk usage",
             Work::DeleteSegments { .. } => "delete files",
             Work::CleanQueues { .. } => "clean queues",
             Work::DeleteTopics { .. } => "delete topics",
-            Work::SaveQueueEnds { .. } => "keep ends of queues",
+            Work::SaveQueueEnds { .. } => "save queue ends",
             Work::ScanNextOffsets { .. } => "count queues",
-            Work::Quarantine { .. } => "set log aside",
-            Work::Truncate { .. } => "cut log back",
+            Work::Quarantine { .. } => "quarantine log",
+            Work::Truncate { .. } => "truncate log",
             Work::TimerStep(_) => "turn timer wheel",
             Work::Stop(_) => "stop",
         }
     }
 
-    /// The result of a job with a [`Job::device`], all of which was synced since the job was made.
+    /// Returns the job's result without running it. The whole [`Job::device`] must have been synced since the job was
+    /// created.
     pub fn complete_as_synced(self) -> JobDone {
-        assert!(self.device.is_some(), "a sync of the device does not {}", self.name());
+        assert!(self.device.is_some(), "a device sync cannot replace the job '{}'", self.name());
         JobDone { result: WorkResult::SyncLog(Ok(())) }
     }
 
-    /// Does the work; may block for long.
+    /// Runs the job. May block for a long time.
     pub fn run(self, disk: &dyn Disk) -> JobDone {
         let shared = self.shared.as_ref();
         let done = match self.work {
@@ -264,7 +267,8 @@ impl WriteTails {
     }
 }
 
-/// The units leave memory here and not in the owner's task, which forty thousand queues would hold up.
+/// Writes the selected tails. The entries are also freed here, because doing that for forty thousand queues would stall
+/// the owner's task.
 fn write_queues(
     shared: &Shared,
     disk: &dyn Disk,
@@ -284,7 +288,7 @@ fn write_queues(
                 written.files.extend(files.into_iter().map(|file| QueueFile { queue: Arc::clone(queue), file }));
             }
             Err(error) => {
-                // Those behind it were taken from the list, too.
+                // Relist this queue and the remaining ones, which were taken from the list too.
                 queues[index..]
                     .iter()
                     .for_each(|queue| shared.queues.add_to_write_lists(queue, queue.relist(selection)));
@@ -308,7 +312,7 @@ impl CheckpointWork {
             shared.queues.trim(disk, queue)?;
         }
         self.queue_files.retain(|written| written.queue.uses_file(written.file.first_unit));
-        // Of two entries for one file the one that knows it to be new comes first.
+        // Among duplicates of a file, sort the one marked as new first so that it survives `dedup_by_key`.
         self.queue_files.sort_by_key(|written| (id(written), !written.file.is_new));
         self.queue_files.dedup_by_key(|written| id(written));
         self.index_files.sort();
@@ -316,7 +320,7 @@ impl CheckpointWork {
         if self.queue_files.len() > INDIVIDUAL_FSYNCS_MAX {
             let root = &shared.options.store.root;
             shared.volume.sync().map_err(Error::io("sync the file system of", root))?;
-            // This empties the device's cache on file systems whose own sync does not.
+            // This fsync flushes the device's write cache on file systems where a file system sync does not.
             shared.queues.sync(&self.queue_files[0].queue, self.queue_files[0].file.first_unit)?;
         } else {
             self.sync_files(shared, disk)?;
@@ -332,7 +336,7 @@ impl CheckpointWork {
         for written in &self.queue_files {
             shared.queues.sync(&written.queue, written.file.first_unit)?;
             if written.file.is_new {
-                // The folders of the queue, of its topic, and of all topics may be new as well.
+                // The queue directory, the topic directory and `consumequeue` itself may be new as well.
                 dirs.extend(shared.queues.queue_dir(&written.queue).ancestors().take(3).map(PathBuf::from));
             }
         }
@@ -359,7 +363,8 @@ fn read_back(shared: &Shared, from: PhysicalOffset, to: PhysicalOffset, len: usi
     }
 }
 
-/// Deletes log files oldest first, then what points into them. Queues that lose their last message have their ends saved before.
+/// Deletes log files oldest first, then the queue and index files that point into them. First saves the max offsets of
+/// queues that lose their last message.
 fn delete_segments(
     shared: &Shared,
     disk: &dyn Disk,
@@ -369,21 +374,22 @@ fn delete_segments(
 ) -> Result<(), Error> {
     let all = shared.queues.all();
     let affected: Vec<_> = all.iter().filter(|queue| queue.needs_new_min(log_start)).collect();
-    // A queue that cannot be read must not keep the disk full.
+    // Report this error only after the deletion: an unreadable queue must not keep the disk full.
     let advanced = affected.iter().map(|queue| shared.queues.advance_min(queue, log_start)).fold(Ok(()), Result::and);
     shared.queues.ends_file.check_expired(&all);
     let (store, dir) = (&shared.options.store, &shared.options.store.commit_log);
-    // The reserve comes back with the space of these files, if they are on its disk.
+    // Use the reserve only if these files are on its disk, so that deleting them frees the space to recreate it.
     let is_one_disk = disk.device(dir).ok() == disk.device(&store.root).ok();
     shared.queues.ends_file.save_expired(disk, &shared.queues, is_one_disk.then(|| store.reserve()).as_deref());
     for base in segments {
         let path = shared.log.path_of(*base);
         disk.remove(&path).map_err(Error::io("delete", &path))?;
-        // After a loss of power the row of files must have no hole, and nothing may point before it.
+        // Fsync after each deletion, so that a power loss leaves no gap in the file sequence and no queue trimmed ahead
+        // of it.
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
         *deleted += 1;
     }
-    // If there was no room for them before, there is now.
+    // Retry in case the first attempt failed for lack of space.
     shared.queues.ends_file.save_expired(disk, &shared.queues, None);
     advanced?;
     affected.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
@@ -392,14 +398,15 @@ fn delete_segments(
 
 fn clean_queues(shared: &Shared, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
     for queue in shared.queues.all() {
-        // A queue that knows its beginning since its start may still have files from before.
+        // Visit every queue: one whose min offset was already correct at startup may still have older files.
         shared.queues.advance_min(&queue, log_start)?;
         shared.queues.delete_expired(disk, &queue)?;
     }
     shared.index.delete_before(disk, log_start)
 }
 
-/// Deletes queues. A crash at any moment must neither bring them back nor have all queues built anew because some are missing.
+/// Deletes the queue files of topics. A crash at any point must neither restore them nor trigger a rebuild of all
+/// queues because some are missing.
 pub(super) fn delete_topics(
     shared: &Shared,
     disk: &dyn Disk,
@@ -409,7 +416,7 @@ pub(super) fn delete_topics(
     let (store, dir) = (&shared.options.store, &shared.options.store.consume_queue());
     let saved = shared.persist_deletions(disk);
     let saved = saved.and_then(|()| checkpoint.clear_message_count(disk, &store.checkpoint()));
-    // Each of them, also after a failure: no queue may be left out of a checkpoint for ever.
+    // Process every topic even after a failure, or its queues would be excluded from checkpoints forever.
     let deleted = topics.iter().map(|topic| shared.queues.delete_files(disk, topic)).fold(Ok(()), Result::and);
     saved.and(deleted)?;
     disk.sync_dir(dir).map_err(Error::io("sync", dir))

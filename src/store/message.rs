@@ -1,4 +1,4 @@
-//! What the store is given to append, and what it says of that.
+//! The input and result types of an append.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ use crate::protocol::sys_flag;
 /// A message to store.
 #[derive(Clone, Debug)]
 pub struct NewMessage {
-    /// Topic; checked for use as a folder name, nothing else.
+    /// The topic. The store checks only that it is a valid directory name.
     pub topic: Arc<str>,
-    /// Queue, not negative.
+    /// The queue id, which must not be negative.
     pub queue: QueueId,
     /// The user's flag.
     pub flag: i32,
-    /// Bits of `protocol::sys_flag`; the IPv6 bits are set here.
+    /// Bits of `protocol::sys_flag`. The IPv6 bits are set when the record is encoded.
     pub sys_flag: i32,
-    /// When the client made it.
+    /// The time at which the client created the message.
     pub born: Millis,
     /// The client's address.
     pub born_host: SocketAddr,
     /// This broker's address.
     pub store_host: SocketAddr,
-    /// How often a consumer gave it back.
+    /// The number of times that consumers have sent the message back for a retry.
     pub reconsume_times: i32,
-    /// Where the half message of a committed transaction lies, else 0.
+    /// Physical offset of the half message for a committed transaction, otherwise 0.
     pub prepared_transaction_offset: PhysicalOffset,
     /// Properties as they will be stored.
     pub properties: Bytes,
@@ -39,7 +39,7 @@ pub struct NewMessage {
 }
 
 impl NewMessage {
-    /// The message of a record, which was parsed from `bytes`.
+    /// Creates a message from a record that was parsed from `bytes`.
     #[must_use]
     pub fn from_record(record: &RecordView<'_>, bytes: &Bytes) -> NewMessage {
         NewMessage {
@@ -57,7 +57,7 @@ impl NewMessage {
         }
     }
 
-    /// What its record is made of.
+    /// Returns the message as a record to encode.
     #[must_use]
     pub fn as_record(&self) -> NewRecord<'_> {
         NewRecord {
@@ -75,40 +75,42 @@ impl NewMessage {
         }
     }
 
-    /// Half and rolled back messages have number 0 and no place in a queue.
+    /// Returns whether the message gets a queue entry. Half and rolled back messages do not, and are stored with queue
+    /// offset 0.
     pub(super) fn has_queue_offset(&self) -> bool {
         let transaction = sys_flag::transaction(self.sys_flag);
         transaction != sys_flag::TRANSACTION_PREPARED && transaction != sys_flag::TRANSACTION_ROLLBACK
     }
 }
 
-/// What is stored together or not at all: one message, or a client's batch.
+/// Messages that are stored atomically: one message, or a client's batch.
 #[derive(Clone, Debug)]
 pub struct Append {
-    /// Messages; those of one queue get consecutive numbers, all lie in one file.
+    /// The messages. Those for the same queue get consecutive offsets, and all are written to one file.
     pub messages: SmallVec<[NewMessage; 1]>,
 }
 
-/// An append in any form.
+/// One item of a batch passed to `Store::append_entries`.
 #[derive(Clone, Copy, Debug)]
 pub enum Entry<'a> {
-    /// Any messages.
+    /// New messages for any queues.
     Messages(&'a Append),
-    /// Copies of messages that the log has accepted before. `maxMessageSize` does not apply: it may have been lowered since.
+    /// Copies of messages that the log has accepted before. `maxMessageSize` does not apply: it may have been lowered
+    /// since.
     Copies(&'a Append),
     /// Messages for one queue that another task has prepared.
     Prepared {
         /// The topic that they were prepared for.
         topic: &'a Arc<str>,
-        /// What their records have in common; flag, body and properties do not count.
+        /// The fields that their records share. Its flag, body and properties are ignored.
         template: NewRecord<'a>,
-        /// The rest.
+        /// The flag, body and properties of each message.
         messages: &'a PreparedMessages,
     },
 }
 
 impl Entry<'_> {
-    /// Shows each of its records.
+    /// Calls `visit` for each record of the entry.
     pub(super) fn for_each_record(&self, mut visit: impl FnMut(&NewRecord<'_>)) {
         match self {
             Entry::Messages(append) | Entry::Copies(append) => {
@@ -121,10 +123,10 @@ impl Entry<'_> {
     }
 }
 
-/// Where an [`Append`] went.
+/// The offsets at which an [`Append`] was stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// Number of the first message in its queue.
+    /// Queue offset of the first message.
     pub queue_offset: QueueOffset,
     /// Where each record starts.
     pub physical: SmallVec<[PhysicalOffset; 1]>,

@@ -73,7 +73,7 @@ mod replica;
 mod retention;
 mod role;
 mod shared;
-#[expect(clippy::module_inception, reason = "the folder's main type has its own file")]
+#[expect(clippy::module_inception, reason = "the module's main type has its own file")]
 mod store;
 pub mod timers;
 

@@ -1,9 +1,9 @@
-//! What the store must be told.
+//! The options with which a store is opened.
 
 use super::files::owner::StoreOwner;
 use crate::config::{DelayLevels, STORE_FILES, StoreOptions, Timers};
 
-/// Physical memory that is assumed when the shell does not say how much there is.
+/// The physical memory size assumed if the caller does not supply one.
 const PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
 
 /// Everything that decides how a store behaves; never changes after [`super::Store::open`].
@@ -11,36 +11,37 @@ const PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
 pub struct Options {
     /// Paths, sizes, flush, retention, index and transfer limits.
     pub store: StoreOptions,
-    /// `messageDelayLevel`: due times of the delay topic's consume queues.
+    /// `messageDelayLevel`, from which the due times in the delay topic's consume queues are computed.
     pub delay_levels: DelayLevels,
-    /// How timers are kept; with none they are only records of the log.
+    /// Settings of the timer wheel. With `None`, timer messages are stored in the log but not scheduled.
     pub timers: Option<Timers>,
-    /// Bytes of physical memory: how far behind the end of the log a message still counts as cached.
+    /// Size of physical memory, used to estimate how much of the end of the log is in the page cache.
     pub physical_memory_bytes: u64,
     /// Files of this store that may be open at a time.
     pub open_files_max: usize,
-    /// For the log of a group that commits what it holds: nothing above what is committed is dispatched, not even by recovery, but for what
-    /// was shown before.
+    /// Set if the log belongs to a replication group that commits records. Neither the running store nor recovery then
+    /// dispatches beyond the commit offset, except for records that were already readable.
     pub commits: Option<CommitOffsetSource>,
-    /// What is committed may be cut away all the same: a Controller may elect a replica that lacks it.
+    /// Whether committed data may still be truncated, because a Controller may elect a replica that lacks it.
     pub revocable_commits: bool,
-    /// It copies another log from the beginning: none of its own need be there, whatever its queues say.
+    /// Whether the store is resyncing from another broker. Its commit log may then be missing even though queues exist.
     pub is_resyncing: bool,
-    /// Whose it is, and a random number that names the copy if it is new; none for a store that is nobody's yet.
+    /// The owning broker, and a random number that becomes the copy id if the directory is new or was copied. `None`
+    /// for a store without an owner yet.
     pub owner: Option<(StoreOwner, u64)>,
 }
 
-/// What is known of the commit offset of a group's log when it is opened.
+/// The source of the commit offset when a replication group's log is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitOffsetSource {
-    /// Nothing: the directory is that of a master, a slave, or is new.
+    /// The commit offset is unknown: the directory is new, or belonged to a master or a slave.
     Unknown,
-    /// It was a member's before, which left in the checkpoint what it knew.
+    /// The directory belonged to a group member, which saved its commit offset in the checkpoint.
     InCheckpoint,
 }
 
 impl Options {
-    /// Options with this program's own limits at their defaults.
+    /// Creates options with defaults for the settings that are specific to mqcontainer.
     #[must_use]
     pub fn new(store: StoreOptions, delay_levels: DelayLevels) -> Options {
         Options {
@@ -56,7 +57,7 @@ impl Options {
         }
     }
 
-    /// Bytes behind the end of the log that count as in memory (Java: `estimateInMemByCommitOffset`).
+    /// Returns how many bytes at the end of the log are assumed to be in memory (Java: `estimateInMemByCommitOffset`).
     pub(super) fn hot_bytes(&self) -> i64 {
         let percent = u64::from(self.store.transfer.memory_percent);
         i64::try_from(self.physical_memory_bytes / 100 * percent).unwrap_or(i64::MAX)

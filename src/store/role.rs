@@ -1,10 +1,10 @@
-//! Who gives the log its bytes, and how that changes while the store is open.
+//! The store's role, leader or follower, and the switch between the two while the store is open.
 //!
 //! ```text
-//!             follow_master: at once
+//!             follow_master: immediately
 //!   Leading ---------------------------> Following
 //!           <---------------------------
-//!             lead: when the next number of every queue is known
+//!             lead: once the next offset of every queue is known
 //! ```
 
 use super::consume_queue::next_offsets::NextOffsets;
@@ -15,27 +15,28 @@ use super::store::{Event, Store};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::BodyCrc;
 
-/// Who gives the log its bytes.
+/// The source of the log's records.
 pub(super) enum Role {
-    /// This store: it assigns places and numbers. Records before `from` may have a master's numbers.
+    /// This store assigns physical and queue offsets. Records before `from` may have offsets assigned by a former
+    /// master.
     Leading { from: PhysicalOffset },
-    /// A master.
+    /// This store replicates a master's log.
     Following { stream: ReplicaStream, promotion: Promotion },
 }
 
-/// A follower on its way to the lead.
+/// The progress of a follower's promotion to leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Promotion {
     /// It stays a follower.
     NotRequested,
     Requested,
-    /// The records that are not dispatched are looked through.
+    /// A job is scanning the undispatched records for their queue offsets.
     ScanningOffsets,
 }
 
 impl Store {
-    /// From now on the log is a copy of a master's: [`Store::append_raw`] instead of [`Store::append`]. A store leads when it
-    /// is opened; the owner of a slave says this before it asks for the first [`Store::jobs`].
+    /// Makes the store a follower, written through [`Store::append_raw`] instead of [`Store::append`]. A store opens as
+    /// a leader, so a slave must call this before the first call of [`Store::jobs`].
     pub fn follow_master(&mut self) {
         match &mut self.role {
             Role::Leading { .. } => {
@@ -49,10 +50,12 @@ impl Store {
         }
     }
 
-    /// The store becomes the one that assigns numbers: no more bytes of a master are taken, and what is not a whole record is
-    /// forgotten. Messages are taken once the numbers of all records in the log are known: at once when all are dispatched
-    /// ([`Store::reput`] before makes that likely), else after a job, which [`Event::Leading`] reports. The log is synced too,
-    /// with ASYNC_FLUSH without waiting for its interval. Returns [`Store::is_leading`].
+    /// Starts the promotion to leader and returns [`Store::is_leading`]. The store accepts no more replicated bytes and
+    /// discards an incomplete record. It also requests an immediate fsync, even with `ASYNC_FLUSH`.
+    ///
+    /// Appends are accepted once the queue offsets of all records in the log are known. That is immediate if all
+    /// records are dispatched, which a preceding [`Store::reput`] makes likely. Otherwise a job scans them, and
+    /// [`Event::Leading`] reports the promotion.
     pub fn lead(&mut self) -> bool {
         if let Role::Following { promotion: promotion @ Promotion::NotRequested, .. } = &mut self.role {
             *promotion = Promotion::Requested;
@@ -63,24 +66,24 @@ impl Store {
         self.is_leading()
     }
 
-    /// Has the log synced, with ASYNC_FLUSH without waiting for its interval.
+    /// Requests an immediate fsync of the log, even with `ASYNC_FLUSH`.
     pub fn request_flush(&mut self) {
         self.flush.request();
     }
 
-    /// Whether [`Store::append`] takes messages, as far as that depends on the role.
+    /// Returns whether the store's role allows [`Store::append`].
     #[must_use]
     pub fn is_leading(&self) -> bool {
         matches!(self.role, Role::Leading { .. })
     }
 
-    /// Whether the log's bytes come from a master, or did until [`Store::lead`] is done.
+    /// Returns whether the store is a follower, which it remains until the promotion by [`Store::lead`] completes.
     #[must_use]
     pub fn is_following(&self) -> bool {
         !self.is_leading()
     }
 
-    /// Without a job, when there is nothing to look through.
+    /// Completes a requested promotion without a job if all records are dispatched.
     fn try_to_lead(&mut self) {
         let end = self.written();
         let is_requested = matches!(self.role, Role::Following { promotion: Promotion::Requested, .. });
@@ -89,7 +92,7 @@ impl Store {
         }
     }
 
-    /// The look through records that is to be done now.
+    /// Returns the job that scans the undispatched records for a promotion, if one should start now.
     pub(super) fn offset_scan_work(&mut self) -> Option<Work> {
         if self.is_truncating() || self.maintenance.is_scanning_offsets {
             return None;
@@ -105,10 +108,10 @@ impl Store {
         matches!(self.role, Role::Following { promotion: Promotion::ScanningOffsets, .. })
     }
 
-    /// The records are looked through.
+    /// Handles the result of the offset scan.
     pub(super) fn on_offsets_scanned(&mut self, next_offsets: NextOffsets, events: &mut Vec<Event>) {
         self.maintenance.is_scanning_offsets = false;
-        // Unless the owner has changed its mind, and the log may have grown since.
+        // If the promotion was cancelled during the scan, the log may have grown and the result is stale.
         if self.is_scanning_offsets() {
             self.become_leader(next_offsets);
             events.push(Event::Leading);
@@ -116,7 +119,7 @@ impl Store {
     }
 
     fn become_leader(&mut self, next_offsets: NextOffsets) {
-        assert_eq!(next_offsets.end, self.written(), "nothing is appended while numbers are counted");
+        assert_eq!(next_offsets.end, self.written(), "nothing is appended during the offset scan");
         let from = next_offsets.end;
         next_offsets.apply(&self.shared, self.reput.dispatched());
         self.shared.queues.adopt_reported_ends(true);
@@ -125,7 +128,7 @@ impl Store {
         self.role = Role::Leading { from };
     }
 
-    /// Who assigned the numbers of the records to dispatch.
+    /// Returns which broker assigned the queue offsets of the records to dispatch.
     pub(super) fn offset_origin(&self) -> OffsetOrigin {
         match self.role {
             Role::Leading { from } => OffsetOrigin::LocalFrom(from),

@@ -1,4 +1,4 @@
-//! What the owner of a store, its jobs and its readers have in common.
+//! The state shared by a store's owner, its jobs and its readers.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -21,43 +21,42 @@ use crate::config::StoreOptions;
 use crate::env::{Disk, DiskSpace, Volume};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
-/// The parts that many tasks use at a time.
+/// The parts of the store that several tasks use concurrently.
 pub(super) struct Shared {
     pub(super) options: Options,
-    /// The options that may change at run time; `options.store` are those of the start.
+    /// The current values of the options, which may change at run time. `options.store` keeps the startup values.
     settings: RwLock<Arc<StoreOptions>>,
     pub(super) files: Arc<OpenFiles>,
     /// The file system of the store.
     pub(super) volume: Arc<dyn Volume>,
     pub(super) log: CommitLog,
-    /// Pieces of the log that readers share.
     pub(super) block_cache: BlockCache,
     pub(super) queues: QueueTable,
     pub(super) index: Index,
     pub(super) timers: PublishedTimerState,
-    /// Topics of which the log has messages that are gone.
+    /// Deleted topics whose messages are still in the log.
     pub(super) deleted_topics: DeletedTopics,
     pub(super) tombstones: Tombstones,
-    /// Copies of the owner's positions, for reports.
+    /// Copies of the owner's flushed and dispatched offsets, for other tasks.
     pub(super) flushed: AtomicI64,
     pub(super) dispatched: AtomicI64,
-    /// What lies below was written by earlier lives, and comes from the disk.
+    /// End of the log after recovery. Data below it was written by earlier runs and comes from the disk.
     recovered_end: AtomicI64,
     /// Store time of the newest appended record.
     pub(super) newest_time: AtomicI64,
-    /// Space of the file systems as of the last look.
+    /// Space on the file systems as of the last disk usage check.
     disks: Mutex<Disks>,
     /// The last write of the log found no space, or the disk is too full for more.
     pub(super) is_full: AtomicBool,
     /// Copies of the owner's [`super::retention::disk_limits::ByteLimits`].
     pub(super) sends_until: AtomicI64,
     pub(super) pending_until: AtomicI64,
-    /// Retention waits for copies of what is needed below; 0 when it does not.
+    /// The offset below which retention waits for needed records to be appended again, or 0 if it is not waiting.
     pub(super) expiring_before: AtomicI64,
 }
 
 impl Shared {
-    /// A store whose files hold the bytes from `first` to `end`.
+    /// Creates the shared state for a log that spans `log_start` to `end`.
     pub(super) fn new(options: Options, disk: Arc<dyn Disk>, log_start: i64, end: i64) -> Result<Shared, Error> {
         let root = &options.store.root;
         let volume = disk.volume(root).map_err(Error::io("open", root))?;
@@ -97,12 +96,13 @@ impl Shared {
         })
     }
 
-    /// Whether an earlier life has written what stands there: the disk may have changed it since.
+    /// Returns whether the data at `position` was written by an earlier run, and so may have been corrupted on disk
+    /// since.
     pub(super) fn is_from_previous_run(&self, position: PhysicalOffset) -> bool {
         position.0 < self.recovered_end.load(Ordering::Relaxed)
     }
 
-    /// The options as they are now.
+    /// Returns the current settings.
     pub(super) fn settings(&self) -> Arc<StoreOptions> {
         Arc::clone(&self.settings.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -123,13 +123,14 @@ impl Shared {
         PhysicalOffset(self.flushed.load(Ordering::Acquire))
     }
 
-    /// Whatever comes, the topics that were deleted so far stay so, and their queues begin with 0 when they are made again.
+    /// Makes all topic deletions so far durable, so that the topics stay deleted after a crash and restart at offset 0
+    /// if they are recreated.
     pub(super) fn persist_deletions(&self, disk: &dyn Disk) -> Result<(), Error> {
         self.deleted_topics.save(disk, self.log.start())?;
         self.queues.ends_file.save(disk, &self.queues)
     }
 
-    /// The log ends here now: first for its readers.
+    /// Publishes a truncation to readers. Called before the files are changed.
     pub(super) fn truncate(&self, end: PhysicalOffset) {
         self.log.truncate(end);
         self.flushed.fetch_min(end.0, Ordering::AcqRel);
@@ -138,7 +139,7 @@ impl Shared {
         self.tombstones.truncate(end);
     }
 
-    /// Recovery found the end of the log, and has dispatched so much of it.
+    /// Publishes the log's end and the dispatched offset after recovery.
     pub(super) fn set_recovered(&self, end: PhysicalOffset, dispatched: PhysicalOffset) {
         self.recovered_end.store(end.0, Ordering::Release);
         self.flushed.store(end.0, Ordering::Release);
@@ -154,7 +155,7 @@ impl Shared {
     }
 }
 
-/// The name of an index file made now: local time, `yyyyMMddHHmmssSSS`, as a number.
+/// Returns the name for an index file created at `now`: the local time as the number `yyyyMMddHHmmssSSS`.
 pub(super) fn index_file_name(now: Millis) -> u64 {
     let local = Local.timestamp_millis_opt(now.0).earliest();
     local.and_then(|time| time.format("%Y%m%d%H%M%S%3f").to_string().parse().ok()).unwrap_or(0)

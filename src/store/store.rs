@@ -1,4 +1,5 @@
-//! The store's one owner: decides what happens, and does the part that does not block.
+//! The `Store` type, through which the owning task writes. It does the non-blocking work itself and schedules the rest
+//! as jobs.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,31 +27,32 @@ use crate::config::StoreOptions;
 use crate::env::{DeviceId, Disk, LockGuard};
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 
-/// Something the broker must know.
+/// A notification from the store to the broker.
 #[derive(Debug)]
 pub enum Event {
     /// The log is durable up to here.
     Flushed(PhysicalOffset),
-    /// An I/O error: the store takes no writes any more. Reads go on.
+    /// An I/O error occurred. The store rejects all further writes but still serves reads.
     Failed(Error),
-    /// The disk is too full for writes, or is not any more.
+    /// The disk became too full for writes (`true`) or has space again (`false`).
     DiskFull(bool),
     /// Retention deleted files.
     SegmentsDeleted {
-        /// Log files that went.
+        /// Number of commit log files deleted.
         segments: usize,
         /// The oldest byte of the log now.
         log_start: PhysicalOffset,
     },
-    /// The end of the log was cut back to here ([`Store::truncate`]).
+    /// The log was truncated to this offset ([`Store::truncate`]).
     Truncated(PhysicalOffset),
-    /// What a cut would take could not be copied before ([`Store::quarantine_and_truncate`]), and was not taken.
+    /// The end of the log could not be copied to quarantine ([`Store::quarantine_and_truncate`]), so the log was not
+    /// truncated.
     QuarantineFailed(Error),
-    /// The store assigns numbers and takes messages from now on ([`Store::lead`]).
+    /// The store now assigns offsets and accepts messages ([`Store::lead`]).
     Leading,
     /// Timers are to be delivered ([`Store::deliver_timers`]).
     TimersDue(DueBatch),
-    /// The last job is done; nothing may be asked of the store any more.
+    /// The last job has finished. The store must not be used any more.
     Stopped,
 }
 
@@ -65,18 +67,18 @@ pub struct Store {
     pub(super) reput: Reput,
     pub(super) maintenance: Maintenance,
     pub(super) timers: timers::TimerScheduler,
-    /// Changes of the tables of its group that were dispatched and not taken yet.
+    /// DLedger metadata change records that were dispatched but not yet taken by the owner.
     metadata_changes: Vec<(PhysicalOffset, Bytes)>,
-    /// Those that were not dispatched when this store began to lead.
+    /// Metadata change records that were still undispatched when this store became leader.
     pub(super) undispatched_metadata_changes: Vec<(PhysicalOffset, Bytes)>,
-    /// Files of the log from here on stay, whatever their age.
+    /// Retention keeps the log files from this offset on, regardless of their age.
     pub(super) retained_from: Option<PhysicalOffset>,
-    /// Why no writes are taken; stays until the store is opened again.
+    /// The failure that made the store reject writes. It persists until the store is reopened.
     poisoned: Option<String>,
-    /// It was opened with less than its group had committed.
+    /// Whether the log was shorter than its group's commit offset when the store was opened.
     has_lost_committed: bool,
     pub(super) admission: Admission,
-    /// Nothing may be appended, because the epoch that it would belong to is not on disk.
+    /// Whether appends are rejected because the epoch that they would belong to is not yet on disk.
     awaits_epoch: bool,
     prefault: Prefault,
     pub(super) stopping: bool,
@@ -84,7 +86,7 @@ pub struct Store {
     first_lost: Option<PhysicalOffset>,
     has_lost_messages: bool,
     has_lost_power: bool,
-    /// Up to where the ends are right that another broker has told (end_offsets.rs).
+    /// The log position as of which the saved ends reported by another broker are valid (see `end_offsets.rs`).
     pub(super) reported_ends_position: Option<PhysicalOffset>,
 }
 
@@ -105,7 +107,8 @@ impl Store {
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
         shared.deleted_topics.truncate(end);
         shared.tombstones.set_inherited_end(end);
-        // Java keeps no such file, and the disk may have been full.
+        // `queueEnds` may lack expired queues: Java does not write the file, and an earlier save may have hit a full
+        // disk.
         shared.queues.ends_file.check_expired(&shared.queues.all());
         shared.queues.adopt_reported_ends(true);
         let mut flush = FlushState::new(shared.options.store.flush.clone(), end, now);
@@ -139,55 +142,58 @@ impl Store {
         }
     }
 
-    /// Whether damage has taken messages from this copy, now or in an earlier life, which others may have.
+    /// Returns whether this replica has lost messages to corruption, in this run or an earlier one. Other replicas may
+    /// still have them.
     #[must_use]
     pub fn has_lost_messages(&self) -> bool {
         self.has_lost_messages
     }
 
-    /// Whether the machine went down with its last life, so that the log may be shorter than it was.
+    /// Returns whether the previous run ended with a machine crash or power loss, so that the log may have lost its
+    /// tail.
     #[must_use]
     pub fn has_lost_power(&self) -> bool {
         self.has_lost_power
     }
 
-    /// Where the first message stood that was lost because the log was found damaged when the store was opened.
+    /// Returns the position of the first message lost to corruption that was found when the store was opened.
     #[must_use]
     pub fn first_lost(&self) -> Option<PhysicalOffset> {
         self.first_lost
     }
 
-    /// Refuses all appends until [`Store::epoch_saved`]. For a master that started without room to save its new epoch.
+    /// Rejects all appends until [`Store::epoch_saved`]. Used by a master that started without disk space to save its
+    /// new epoch.
     pub fn await_epoch(&mut self) {
         self.awaits_epoch = true;
     }
 
-    /// Whether appends are refused for that reason.
+    /// Returns whether appends are rejected because the epoch is not saved yet.
     #[must_use]
     pub fn awaits_epoch(&self) -> bool {
         self.awaits_epoch
     }
 
-    /// The owner's epochs are on disk.
+    /// Accepts appends again, now that the owner has saved its epoch.
     pub fn epoch_saved(&mut self) {
         self.awaits_epoch = false;
     }
 
-    /// What other tasks read from.
+    /// Returns a handle through which other tasks read the store.
     #[must_use]
     pub fn view(&self) -> View {
         View::new(Arc::clone(&self.shared))
     }
 
-    /// Stores messages: gives them their places, and writes them to the page cache with one write per log file.
+    /// Assigns offsets to messages and writes them to the page cache, with one write per log file.
     ///
-    /// One result per [`Append`], in order. With SYNC_FLUSH a producer is answered when [`Event::Flushed`] has reached
-    /// [`Appended::end`].
+    /// Returns one result per [`Append`], in order. With `SYNC_FLUSH`, a producer is acknowledged once
+    /// [`Event::Flushed`] reaches [`Appended::end`].
     pub fn append(&mut self, batch: &[Append], now: Millis) -> Vec<Result<Appended, AppendError>> {
         self.append_entries(batch.len(), &|index| Entry::Messages(&batch[index]), &|_| Priority::Send, now)
     }
 
-    /// The same for `count` entries in either form, each with its priority.
+    /// Like `append`, but for `count` entries of any kind, each with its own priority.
     pub fn append_entries<'a>(
         &mut self,
         count: usize,
@@ -228,7 +234,7 @@ impl Store {
         self.shared.newest_time.fetch_max(now.0, Ordering::Relaxed);
     }
 
-    /// A write of the log failed: only a full disk is forgiven.
+    /// Handles a failed write to the log. Any error other than a full disk stops all further writes.
     pub(super) fn on_write_failed(&mut self, failure: &Error) -> AppendError {
         let reason = failure.to_string();
         if failure.is_disk_full() {
@@ -239,7 +245,7 @@ impl Store {
         AppendError::Poisoned(reason)
     }
 
-    /// A write of the log succeeded.
+    /// Clears the full-disk flag after a successful write, unless disk usage is still above the limit.
     pub(super) fn on_write_succeeded(&self) {
         self.shared.is_full.store(self.admission.disk_full_reason.is_some(), Ordering::Relaxed);
     }
@@ -253,17 +259,20 @@ impl Store {
 
     fn poison(&mut self, reason: &str) {
         if self.poisoned.is_none() {
-            tracing::error!(reason, "store takes no writes any more");
+            tracing::error!(
+                reason,
+                "the store has failed and rejects all writes; fix the cause and restart the broker"
+            );
             self.poisoned = Some(reason.to_owned());
         }
     }
 
-    /// Makes confirmed messages readable, as far as memory has room for their units.
+    /// Dispatches confirmed messages, which makes them readable, up to the limit on in-memory queue entries.
     pub fn reput(&mut self, arrivals: &mut Vec<Arrival>) {
         if self.is_truncating() {
             return;
         }
-        // After a failure nothing more is shown that may be lost.
+        // After a failure, dispatch only fsynced data, because the rest may be lost.
         let confirmed = match self.poisoned.is_some() {
             true => self.flush.flushed().min(self.flush.confirmed()),
             false => self.flush.confirmed(),
@@ -293,29 +302,30 @@ impl Store {
                 self.poison(&format!("the log cannot be read back at {position}: {reason}"));
             }
             Err(ReputError::Gap(gap)) => self.poison(&format!(
-                "queue {} of {} should go on with message {}, but the log has {}",
+                "queue {} of {} should continue at offset {}, but the commit log has offset {}",
                 gap.queue, gap.topic, gap.expected, gap.found
             )),
         }
     }
 
-    /// Changes of the tables of the DLedger group to which this log belongs that [`Store::reput`] has met since the last call, in log order:
-    /// where each record starts, and the record. The queues of a topic that is deleted by one have gone then.
+    /// Takes the DLedger metadata change records that [`Store::reput`] has dispatched since the last call, in log order
+    /// and with their positions. The queues of any topic that they delete are already removed.
     pub fn take_metadata_changes(&mut self) -> Vec<(PhysicalOffset, Bytes)> {
         std::mem::take(&mut self.metadata_changes)
     }
 
-    /// Those of the log that were not dispatched when [`Store::lead`] looked through it; empty once they are taken.
+    /// Takes the metadata change records that were still undispatched when [`Store::lead`] scanned the log.
     pub fn take_undispatched_metadata_changes(&mut self) -> Vec<(PhysicalOffset, Bytes)> {
         std::mem::take(&mut self.undispatched_metadata_changes)
     }
 
-    /// Retention leaves the files of the log from the one that holds this position on: what they say is not safe elsewhere yet.
+    /// Makes retention keep the file that contains `position` and all later ones, because their content is not yet
+    /// saved elsewhere.
     pub fn retain_from(&mut self, position: Option<PhysicalOffset>) {
         self.retained_from = position;
     }
 
-    /// What should run now. Each job runs once; its result goes to [`Store::complete`].
+    /// Returns the jobs to start now. Run each once and pass its result to [`Store::complete`].
     pub fn jobs(&mut self, now: Now) -> Vec<Job> {
         let steady = now.steady;
         let mut jobs = Vec::new();
@@ -362,7 +372,8 @@ impl Store {
         jobs
     }
 
-    /// The file to make ahead. Where an empty copy begins, its master says.
+    /// Returns the file to create in advance. An empty follower creates none, because its master determines where the
+    /// log starts.
     fn file_to_preallocate(&self) -> Option<i64> {
         let begins_anywhere = !self.is_leading() && self.written() == self.shared.log.start();
         if begins_anywhere { None } else { self.writer.file_to_preallocate() }
@@ -380,7 +391,7 @@ impl Store {
         Job { shared: Arc::clone(&self.shared), device, work }
     }
 
-    /// When [`Store::jobs`] has something to do at the latest, if nothing else happens before.
+    /// Returns when [`Store::jobs`] must next be called if nothing else happens first.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         if self.poisoned.is_some() || self.stopping {
@@ -395,7 +406,7 @@ impl Store {
             .min()
     }
 
-    /// Takes the result of a job.
+    /// Applies the result of a job and returns the resulting events.
     pub fn complete(&mut self, job: JobDone, now: Millis) -> Vec<Event> {
         let mut events = Vec::new();
         match job.result {
@@ -412,8 +423,10 @@ impl Store {
                 self.maintenance.creating_segment = None;
                 match result {
                     Ok(base) => self.writer.prepared(base),
-                    // The append that needs the file tries again, and says why it cannot.
-                    Err(error) => tracing::warn!(%error, "cannot make the next log file"),
+                    // The append that needs the file retries and reports the error to its producer.
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot create the next commit log file in advance; the append that needs it will retry")
+                    }
                 }
             }
             WorkResult::ReadBack(Ok(chunk)) => self.reput.finish_read_back(chunk),
@@ -426,8 +439,8 @@ impl Store {
                 self.maintenance.is_checking_disk = false;
                 match result {
                     Ok(report) => self.on_disk_checked(&report, now, &mut events),
-                    // The disk does not answer: writes will find out whether it is gone.
-                    Err(error) => tracing::warn!(%error, "cannot look at the disk"),
+                    // A failed check is not fatal. If the disk is really gone, writes will fail.
+                    Err(error) => tracing::warn!(%error, "cannot check disk usage; the next check will retry"),
                 }
             }
             WorkResult::DeleteSegments { deleted, result } => {
@@ -478,23 +491,23 @@ impl Store {
         if self.admission.disk_full_reason.is_some() != reason.is_some() {
             events.push(Event::DiskFull(reason.is_some()));
             match &reason {
-                Some(reason) => tracing::warn!(reason, "disk full: writes are refused"),
-                None => tracing::info!("disk has space again: writes are taken"),
+                Some(reason) => tracing::warn!(reason, "disk full: writes are rejected until space is freed"),
+                None => tracing::info!("disk has space again: writes are accepted"),
             }
         }
         self.shared.is_full.store(reason.is_some(), Ordering::Relaxed);
         self.admission.disk_full_reason = reason;
     }
 
-    /// Takes over the options that may change while the store is open: limits, intervals and retention. Paths and file
-    /// sizes stay those of the start, whatever `settings` says.
+    /// Applies the options that may change while the store is open: limits, intervals and retention. Paths and file
+    /// sizes keep their startup values.
     pub fn reconfigure(&mut self, settings: &StoreOptions) {
         self.shared.set_settings(settings.clone());
         self.flush.reconfigure(settings.flush.clone());
     }
 
-    /// Forgets a topic's queues; its records stay in the log until retention. After a crash it is only sure to be gone when
-    /// [`Store::persist_deletions`] was done.
+    /// Removes a topic's queues. Its records stay in the log until retention deletes them. The deletion is guaranteed
+    /// to survive a crash only after [`Store::persist_deletions`].
     pub fn delete_topic(&mut self, topic: &str) {
         if super::files::layout::check_topic(topic).is_err() {
             return;
@@ -504,24 +517,25 @@ impl Store {
         self.shared.deleted_topics.add(topic, self.flush.written(), newest);
         let removed = self.shared.queues.remove(topic);
         for queue in &removed {
-            // Units that a job has written are not among these; it counts them itself.
+            // This excludes entries that a job has already written, which are subtracted when that job completes.
             self.maintenance.tail_units -= queue.delete();
         }
         self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
         self.maintenance.topics_to_delete.push(topic.to_owned());
     }
 
-    /// Makes the topics that were deleted so far stay so after a crash. To be called where waiting is allowed.
+    /// Returns a function that makes all topic deletions so far durable. Run it where blocking is allowed.
     pub fn persist_deletions(&self) -> impl FnOnce(&dyn Disk) -> Result<(), Error> + Send + 'static {
         let shared = Arc::clone(&self.shared);
         move |disk| shared.persist_deletions(disk)
     }
 
-    /// Whether all that was appended is durable and readable, and no job is outstanding but those of upkeep.
+    /// Returns whether everything appended is durable, everything confirmed is dispatched and no job is running. A
+    /// failed store only waits for its running jobs.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         let done = self.flush.flushed() == self.flush.written() && self.reput.dispatched() == self.flush.confirmed();
-        // A store that has failed begins no cut any more.
+        // A failed store never starts a requested truncation, so do not wait for one.
         let is_truncating = self
             .truncation
             .as_ref()
@@ -530,7 +544,7 @@ impl Store {
         self.is_idle() && !is_truncating && (done || self.poisoned.is_some())
     }
 
-    /// Whether no job runs, but for one that cuts the log back.
+    /// Returns whether no job is running, not counting a truncation.
     pub(super) fn is_idle(&self) -> bool {
         let maintenance = self.maintenance.running
             || self.maintenance.is_checking_disk
@@ -542,14 +556,15 @@ impl Store {
             && !self.timers.is_running
     }
 
-    /// Takes no more writes, and wants everything durable now: run [`Store::jobs`] until [`Store::is_drained`].
+    /// Stops accepting writes and requests an immediate fsync. Keep running [`Store::jobs`] until
+    /// [`Store::is_drained`].
     pub fn drain(&mut self) {
         self.stopping = true;
         self.flush.request();
     }
 
-    /// The last job: everything written and synced, checkpoint, `abort` removed (only when all messages that may be shown are in their
-    /// queues and nothing failed), lock given back. No other job may be outstanding.
+    /// Returns the last job, which writes and fsyncs everything, saves the checkpoint and releases the lock. It removes
+    /// `abort` only if nothing failed and all confirmed messages are in their queues. No other job may be running.
     pub fn stopping(&mut self, now: Now) -> Job {
         self.stopping = true;
         let healthy = self.poisoned.is_none();
@@ -571,38 +586,41 @@ impl Store {
         self.flush.written()
     }
 
-    /// How far the log is durable; at most [`Store::written`].
+    /// Returns the offset up to which the log is durable, which is at most [`Store::written`].
     #[must_use]
     pub fn flushed(&self) -> PhysicalOffset {
         self.flush.flushed()
     }
 
-    /// How far messages may be shown: flushed with SYNC_FLUSH, written with ASYNC_FLUSH, and no further than [`Store::committed`] or what
-    /// was shown before when the log belongs to a group.
+    /// Returns the offset up to which messages may become readable: the flushed offset with `SYNC_FLUSH`, the written
+    /// offset with `ASYNC_FLUSH`. In a replication group it is also limited to [`Store::committed`] or to what was
+    /// already readable.
     #[must_use]
     pub fn confirmed(&self) -> PhysicalOffset {
         self.flush.confirmed()
     }
 
-    /// The group to which this log belongs has committed everything below `to`: it may be shown, and is never cut away. Only what is
-    /// written here counts. Without a group ([`super::Options::commits`]) nothing happens.
+    /// Records that the replication group has committed everything below `to`, which may then be dispatched and is
+    /// never truncated. `to` is capped at the local end of the log. Does nothing without a group
+    /// ([`super::Options::commits`]).
     pub fn commit(&mut self, to: PhysicalOffset) {
         self.flush.commit(to);
     }
 
-    /// Whether the log was found shorter than what the group to which it belongs had committed: bytes that other members count on are gone here.
+    /// Returns whether the log was shorter than its group's commit offset when opened, so that data which other members
+    /// rely on is missing here.
     #[must_use]
     pub fn has_lost_committed(&self) -> bool {
         self.has_lost_committed
     }
 
-    /// What the group has committed, as far as it is known here; the beginning of a log that belongs to none.
+    /// Returns the group's commit offset as known locally, or 0 for a log outside a group.
     #[must_use]
     pub fn committed(&self) -> PhysicalOffset {
         self.flush.committed()
     }
 
-    /// Why the store takes no writes, if it failed.
+    /// Returns the failure that made the store reject writes, if any.
     #[must_use]
     pub fn poisoned(&self) -> Option<&str> {
         self.poisoned.as_deref()

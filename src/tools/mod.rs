@@ -1,6 +1,7 @@
-//! Commands of the program that serve no broker: `bench` measures any cluster, `import` makes a store of a Java DLedger directory.
+//! Commands that do not run a broker service: `bench` measures any cluster, and `import` converts a Java DLedger
+//! directory into a store.
 //!
-//! Must not know: the container. A broker knows none of them.
+//! This module must not depend on the container, and brokers must not depend on it.
 
 pub mod bench;
 pub mod import;

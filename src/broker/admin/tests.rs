@@ -1,4 +1,4 @@
-//! Administrators' requests: topics, groups, statistics, the broker, forwarding.
+//! Tests of administrative requests: topics, groups, statistics, broker configuration and forwarding to clients.
 
 use crate::broker::clients::handler::broker_to_client::merge_consumer_status;
 use crate::broker::engine::action::Action;
@@ -13,13 +13,13 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::json;
 
-/// Code and remark of a request without body.
+/// Sends a request without a body and asserts the response code and remark.
 fn check(bench: &mut Bench, code: i32, fields: &[(&str, &str)], expected: (i32, &str)) {
     let (got, remark, _) = shown(&bench.ask(code, fields, ""));
     assert_eq!((got, remark.as_str()), expected, "{code} {fields:?}");
 }
 
-/// The body of a request that succeeds.
+/// Sends a request, asserts that it succeeds, and returns the response body.
 fn body(bench: &mut Bench, code: i32, fields: &[(&str, &str)]) -> String {
     let (got, remark, body) = shown(&bench.ask(code, fields, ""));
     assert_eq!(got, 0, "{remark}");
@@ -165,7 +165,11 @@ fn groups_are_validated_queried_and_deleted() {
     assert_eq!(bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, &[], list).code, 29);
     for absent in ["h", "i"] {
         let code = bench.ask(GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", absent)], "").code;
-        assert_eq!((code, bench.machine.core.metadata.groups.get(absent)), (26, None), "asking does not create");
+        assert_eq!(
+            (code, bench.machine.core.metadata.groups.get(absent)),
+            (26, None),
+            "a query must not create the group"
+        );
     }
     assert!(body(&mut bench, GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "g")]).contains(r#""retryMaxTimes":3"#));
     bench.create_topic("t");
@@ -239,7 +243,7 @@ fn offsets_are_copied_and_compared() {
     assert_eq!(
         bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)),
         Some(QueueOffset(2)),
-        "asking deletes nothing"
+        "a query must not delete offsets"
     );
 }
 
@@ -326,7 +330,7 @@ fn broker_config_updates_are_validated_and_applied() {
     let mut bench = Bench::new();
     let before = body(&mut bench, GET_BROKER_CONFIG, &[]);
     assert!(before.contains("\nbrokerPermission=6\n"), "{before}");
-    assert_eq!(body(&mut bench, GET_BROKER_CONFIG, &[]), before, "showing changes nothing");
+    assert_eq!(body(&mut bench, GET_BROKER_CONFIG, &[]), before, "reading the configuration must not change it");
     let mut check = |text: &str, expected: (i32, &str)| {
         let (code, remark, _) = shown(&bench.ask(UPDATE_BROKER_CONFIG, &[], text));
         assert_eq!((code, remark.as_str()), expected, "{text}");
@@ -337,14 +341,18 @@ fn broker_config_updates_are_validated_and_applied() {
         (29, "listenPort cannot be changed while the broker runs: change it in container.toml and restart the broker"),
     );
     check("brokerPermission=4", (0, ""));
-    assert!(bench.outside.iter().any(|action| matches!(action, Action::RegisterTopics)), "NameServers hear of it");
+    assert!(
+        bench.outside.iter().any(|action| matches!(action, Action::RegisterTopics)),
+        "the broker must register with the NameServers again"
+    );
     assert_eq!(bench.machine.core.registration_info().topics.topic_config_table["SELF_TEST_TOPIC"].perm, 4);
     assert!(body(&mut bench, GET_BROKER_CONFIG, &[]).contains("\nbrokerPermission=4\n"));
     let sent_by_an_old_route = bench.produce("t", 0, "x", "");
     assert_eq!(sent_by_an_old_route.code, 0);
 }
 
-/// A Java master that is back waits for ever for a member that does not answer 60, and takes over what has no lower version.
+/// A restarted Java master waits forever for a group member that does not respond to GET_TIMER_CHECK_POINT, and adopts
+/// any checkpoint whose version is not lower than its own.
 #[test]
 fn the_timer_checkpoint_for_a_java_master_is_empty() {
     let mut bench = Bench::new();
@@ -392,11 +400,12 @@ fn admin_requests_are_forwarded_to_clients() {
     });
     assert_eq!(calls.collect::<Vec<_>>(), [(1, 307, true, false), (1, 309, false, true)]);
     let wrong = [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", "xyz")];
-    let remark = r#"msgId "xyz" is no offset message id: 32 or 56 hexadecimal digits"#;
+    let remark = r#"msgId "xyz" is not an offset message id, which has 32 or 56 hexadecimal digits"#;
     check(&mut bench, CONSUME_MESSAGE_DIRECTLY, &wrong, (1, remark));
 }
 
-/// The clients a request for the progress of `t` goes on to, by connection, or its refusal.
+/// Requests the consumer status for topic `t`. Returns the connections to which the request is forwarded, or the remark
+/// if it is rejected.
 fn status_request_targets(bench: &mut Bench, group: &str, client: &str) -> Result<Vec<u64>, String> {
     bench.outside.clear();
     let fields = [("topic", "t"), ("group", group), ("clientAddr", client)];
@@ -485,7 +494,8 @@ fn offsets_are_reset_on_the_broker_side() {
         &reset("u", "g", "-1", "-1", "0"),
         (
             17,
-            "topic[u] not exist, apply first please! Create it with mqadmin updateTopic, or set autoCreateTopicEnable=true",
+            "topic[u] not exist, apply first please! Create it with mqadmin updateTopic, or set \
+             autoCreateTopicEnable=true",
         ),
     );
     assert_eq!(bench.ask(INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "h", "-1", "-1", "0"), "").code, 26);

@@ -1,18 +1,19 @@
-//! Locks that more than half of a group must grant (Java: `lockInStrictMode`, `AdminBrokerProcessor.lockBatchMQ`).
+//! Majority votes on queue locks within a broker group (Java: `lockInStrictMode`, `AdminBrokerProcessor.lockBatchMQ`).
 //!
 //! ```text
-//! a client locks {0, 1} -> this broker grants {0, 1}, the second {0}, the third does not answer
-//!                       -> 2 of 3 for 0: locked; 1 of 3 for 1: refused and given back wherever it was granted
+//! a client requests queues {0, 1}; this broker grants {0, 1}, the second grants {0}, the third does not respond
+//!   queue 0: 2 of 3 votes -> locked
+//!   queue 1: 1 of 3 votes -> refused, and released on every broker that granted it
 //! ```
 //!
-//! Java keeps the locks of a vote that has failed until they expire.
+//! Java instead keeps the locks of a failed vote until they expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::locks::LockedQueue;
 use crate::protocol::body::lock::LockRequest;
 
-/// Votes under way, each under the key of whoever waits for it.
+/// Votes in progress, keyed by the request that waits for the outcome.
 #[derive(Debug)]
 pub struct LockVotes<K> {
     pending: BTreeMap<K, LockVote>,
@@ -26,14 +27,14 @@ struct LockVote {
     quorum: usize,
 }
 
-/// How a vote has ended.
+/// The outcome of a completed vote.
 #[derive(Debug, PartialEq, Eq)]
 pub struct VoteOutcome {
-    /// What was asked for.
+    /// The client's lock request.
     pub request: LockRequest,
-    /// Granted by enough.
+    /// The queues that a quorum granted.
     pub locked: BTreeSet<LockedQueue>,
-    /// Granted by too few, this broker perhaps among them.
+    /// The queues without a quorum. Some brokers, including this one, may still have granted them.
     pub refused: BTreeSet<LockedQueue>,
 }
 
@@ -44,7 +45,8 @@ impl<K> Default for LockVotes<K> {
 }
 
 impl<K: Ord + Copy> LockVotes<K> {
-    /// Begins with the grants of this broker; `others` will answer. Ends at once when nobody will.
+    /// Starts a vote with this broker's own grants and expects `others` further responses. Returns the outcome
+    /// immediately if `others` is 0.
     pub fn begin(
         &mut self,
         key: K,
@@ -62,7 +64,8 @@ impl<K: Ord + Copy> LockVotes<K> {
         None
     }
 
-    /// One of the others has granted these, or has not answered; the result after the last of them.
+    /// Records the queues that another broker granted (none if it did not respond). Returns the outcome after the last
+    /// response.
     pub fn record_response(&mut self, key: K, granted: BTreeSet<LockedQueue>) -> Option<VoteOutcome> {
         let vote = self.pending.get_mut(&key)?;
         for queue in granted.into_iter().filter(|queue| vote.request.mq_set.contains(queue)) {
@@ -93,7 +96,8 @@ mod tests {
         ids.iter().map(queue).collect()
     }
 
-    /// Asks for the queues 0, 1 and 2 with a quorum of 2; what this broker grants, what each other one does.
+    /// Runs a vote on queues 0, 1 and 2 with a quorum of 2, given the grants of this broker and of each other broker,
+    /// and asserts which queues are locked.
     fn check(local_grants: &[i32], others: &[&[i32]], locked: &[i32]) {
         let request = LockRequest { mq_set: queues(&[0, 1, 2]), ..LockRequest::default() };
         let mut votes = LockVotes::default();

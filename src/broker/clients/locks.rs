@@ -1,7 +1,7 @@
 //! Queue locks of ordered consumers (Java: `RebalanceLockManager`).
 //!
-//! A lock belongs to a client id and lasts 60 s after its last renewal. Locks live in memory: after a restart clients
-//! take them anew, as with Java.
+//! A lock belongs to a client id and expires 60 s after its last renewal. As in Java, locks are kept only in memory,
+//! and clients acquire them again after a broker restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::protocol::ids::Moment;
 /// How long a lock lasts without renewal (Java: `rocketmq.broker.rebalance.lockMaxLiveTime`).
 pub const LEASE_MILLIS: i64 = 60_000;
 
-/// One queue as clients name it.
+/// A queue as identified in lock requests.
 pub type LockedQueue = crate::protocol::body::MessageQueue;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,8 @@ pub struct Locks {
 }
 
 impl Locks {
-    /// Takes or renews what is free, expired or the client's own; returns the queues it holds now.
+    /// Locks each queue that is free, has an expired lock or is already held by this client. Returns the queues
+    /// granted.
     pub fn lock(
         &mut self,
         now: Moment,
@@ -52,7 +53,7 @@ impl Locks {
         granted
     }
 
-    /// Gives locks back; another client's locks stay.
+    /// Releases the client's locks on `queues`. Locks held by other clients are unaffected.
     pub fn unlock(&mut self, group: &str, client: &str, queues: &BTreeSet<LockedQueue>) {
         let Some(held) = self.groups.get_mut(group) else { return };
         for queue in queues {
@@ -71,12 +72,12 @@ impl Locks {
         self.groups.get(group).is_some_and(|held| held.values().any(|lock| !lock.is_expired(now)))
     }
 
-    /// Forgets all of them: another broker gives locks now.
+    /// Drops all locks. Used when another broker takes over granting them.
     pub fn clear(&mut self) {
         self.groups.clear();
     }
 
-    /// Forgets expired locks, so that groups that are gone leave nothing behind.
+    /// Removes expired locks, so that groups that no longer exist do not leak memory.
     pub fn expire(&mut self, now: Moment) {
         self.groups.retain(|_, held| {
             held.retain(|_, lock| !lock.is_expired(now));

@@ -20,12 +20,12 @@ use crate::broker::engine::request::RequestId;
 /// Producers, consumers and their locks.
 #[derive(Debug, Default)]
 pub struct Clients {
-    /// Those that send.
+    /// The registered producers.
     pub producers: Producers,
-    /// Those that consume.
+    /// The registered consumers.
     pub consumers: Consumers,
-    /// Queues of ordered consumers.
+    /// The queue locks of ordered consumers.
     pub locks: Locks,
-    /// Locks that other brokers of the group are asked for.
+    /// Lock requests that wait for the votes of other brokers in the group.
     pub votes: LockVotes<RequestId>,
 }

@@ -1,7 +1,8 @@
-//! Who is connected: producers and consumers, by group (Java: `ProducerManager`, `ConsumerManager`, `ConsumerGroupInfo`).
+//! Registry of connected producers and consumers, by group (Java: `ProducerManager`, `ConsumerManager`,
+//! `ConsumerGroupInfo`).
 //!
-//! A client is known by its connection; two connections with one client id are two members, as in Java. Members leave by
-//! unregistering, by their connection's end, or after 120 s without a heartbeat.
+//! Members are identified by connection, so two connections with the same client id are two members, as in Java. A
+//! member is removed when it unregisters, when its connection closes, or after 120 s without a heartbeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,24 +13,24 @@ use crate::protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerDa
 use crate::protocol::ids::{Moment, Now};
 use crate::remoting::ConnectionId;
 
-/// A member that sent no heartbeat for this long is forgotten (Java: `CHANNEL_EXPIRED_TIMEOUT`).
+/// A member is removed after this long without a heartbeat (Java: `CHANNEL_EXPIRED_TIMEOUT`).
 pub const EXPIRY_MILLIS: i64 = 120_000;
 
-/// Groups of producers, and of consumers, that a broker knows at a time.
+/// Maximum number of registered groups. The limit applies separately to producer groups and consumer groups.
 pub const GROUPS_MAX: usize = 100_000;
 
 /// One client in one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its id, `ip@instance`.
+    /// The client id, `ip@instance`.
     pub client_id: Arc<str>,
-    /// Its language number.
+    /// The client's `LanguageCode`.
     pub language: u8,
-    /// Its version ordinal.
+    /// The client's `MQVersion` ordinal.
     pub version: i32,
-    /// Where it connects from.
+    /// The remote address of the connection.
     pub remote: SocketAddr,
-    /// Its last heartbeat.
+    /// The time of the last heartbeat.
     pub last_heartbeat: Now,
 }
 
@@ -40,12 +41,13 @@ pub type Members = BTreeMap<ConnectionId, Member>;
 #[derive(Debug, Default)]
 pub struct Producers {
     groups: BTreeMap<String, Members>,
-    /// Client id, connection and group of each member: who has asked is found by its id.
+    /// Index of all members as (client id, connection, group), used to find the requester of a reply message by its
+    /// client id.
     by_client: BTreeSet<(Arc<str>, ConnectionId, String)>,
 }
 
 impl Producers {
-    /// A heartbeat of a producer.
+    /// Adds or refreshes a producer on its heartbeat. A new group is ignored once `GROUPS_MAX` is reached.
     pub fn register(&mut self, group: &str, connection: ConnectionId, member: Member) {
         let client = Arc::clone(&member.client_id);
         let before = if let Some(members) = self.groups.get_mut(group) {
@@ -65,24 +67,24 @@ impl Producers {
         self.by_client.insert((client, connection, group.to_owned()));
     }
 
-    /// The newest connection that this client has as a producer (Java: `findChannel`).
+    /// Returns the newest connection on which this client is registered as a producer (Java: `findChannel`).
     #[must_use]
     pub fn connection_of(&self, client_id: &str) -> Option<ConnectionId> {
         let members = self.by_client.range((Arc::from(client_id), ConnectionId(0), String::new())..);
         members.take_while(|member| *member.0 == *client_id).last().map(|member| member.1)
     }
 
-    /// A producer leaves.
+    /// Removes a connection from one producer group.
     pub fn unregister(&mut self, group: &str, connection: ConnectionId) {
         self.retain(|name, id, _| name != group || *id != connection);
     }
 
-    /// A connection is gone.
+    /// Removes a closed connection from all producer groups.
     pub fn on_connection_closed(&mut self, connection: ConnectionId) {
         self.retain(|_, id, _| *id != connection);
     }
 
-    /// Forgets who was not heard of; returns their connections.
+    /// Removes producers whose heartbeats have timed out and returns their connections.
     pub fn expire(&mut self, now: Moment) -> Vec<ConnectionId> {
         let mut expired = Vec::new();
         self.retain(|_, id, member| {
@@ -95,13 +97,13 @@ impl Producers {
         expired
     }
 
-    /// The members of a group.
+    /// Returns the members of a group.
     #[must_use]
     pub fn members(&self, group: &str) -> Option<&Members> {
         self.groups.get(group)
     }
 
-    /// All groups.
+    /// Iterates over all groups and their members.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Members)> {
         self.groups.iter().map(|(group, members)| (group.as_str(), members))
     }
@@ -124,22 +126,23 @@ impl Producers {
 /// One group of consumers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroup {
-    /// How it consumes.
+    /// Whether the group uses pull, push or POP consumption.
     pub consume_type: ConsumeType,
-    /// Whether members share the messages or each gets all.
+    /// Clustering (members share the messages) or broadcasting (each member receives all of them).
     pub message_model: MessageModel,
-    /// Where a new queue starts.
+    /// Where the group starts in a queue for which it has no consumer offset.
     pub consume_from_where: ConsumeFromWhere,
-    /// Its subscriptions by topic.
+    /// The group's subscriptions by topic.
     pub subscriptions: BTreeMap<String, SubscriptionData>,
-    /// Its members.
+    /// The connected members.
     pub members: Members,
-    /// The fingerprint of its last heartbeat (version 2), 0 for version 1.
+    /// The fingerprint of the group's last heartbeat, or 0 for a version 1 heartbeat.
     pub fingerprint: i32,
 }
 
 impl ConsumerGroup {
-    /// Whether its members are told when it changes: those of a broadcasting group, and clients of a Proxy, need not know of each other.
+    /// Returns whether members are notified when the group changes. Broadcasting consumers and POP consumers (such as
+    /// clients of a Proxy) do not need to know the other members.
     fn needs_change_notifications(&self) -> bool {
         self.message_model != MessageModel::Broadcasting && self.consume_type != ConsumeType::ConsumePop
     }
@@ -149,30 +152,32 @@ impl ConsumerGroup {
 #[derive(Debug, Default)]
 pub struct Consumers {
     groups: BTreeMap<Arc<str>, ConsumerGroup>,
-    /// Groups whose last member has left, as they were: what they subscribe to waits for them.
+    /// The last state of groups whose members have all left. It is kept because messages still accumulate for their
+    /// subscriptions.
     offline: BTreeMap<Arc<str>, ConsumerGroup>,
 }
 
-/// The members that have to be told that a group changed.
+/// The consumers to notify that their group has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangedGroups {
-    /// Group and connections, in order.
+    /// Each changed group with the connections of its members, in order.
     pub to_notify: Vec<(Arc<str>, Vec<ConnectionId>)>,
 }
 
-/// What a heartbeat says of one group.
+/// The data that a heartbeat carries for one consumer group.
 #[derive(Clone, Debug)]
 pub struct GroupHeartbeat<'a> {
     /// The group's part of the heartbeat.
     pub data: &'a ConsumerData,
     /// The heartbeat's fingerprint, 0 for version 1.
     pub fingerprint: i32,
-    /// Version 2 without subscriptions: keep those that are known.
+    /// Set for a version 2 heartbeat that omits the subscriptions. The broker keeps the ones that it already has.
     pub without_subscriptions: bool,
 }
 
 impl Consumers {
-    /// A heartbeat of a consumer. The second value: whether the group's subscriptions changed since its last fingerprint.
+    /// Adds or refreshes a consumer on its heartbeat. Returns the members to notify, and whether the fingerprint of the
+    /// group's subscriptions has changed.
     pub fn register(
         &mut self,
         group: &Arc<str>,
@@ -203,17 +208,17 @@ impl Consumers {
         (changed, outdated)
     }
 
-    /// A consumer leaves.
+    /// Removes a connection from one consumer group and returns the members to notify.
     pub fn unregister(&mut self, group: &str, connection: ConnectionId) -> ChangedGroups {
         self.remove_members(|name, id, _| &**name == group && id == connection)
     }
 
-    /// A connection is gone.
+    /// Removes a closed connection from all consumer groups and returns the members to notify.
     pub fn on_connection_closed(&mut self, connection: ConnectionId) -> ChangedGroups {
         self.remove_members(|_, id, _| id == connection)
     }
 
-    /// Forgets who was not heard of; also returns their connections.
+    /// Removes consumers whose heartbeats have timed out. Returns the members to notify and the expired connections.
     pub fn expire(&mut self, now: Moment) -> (ChangedGroups, Vec<ConnectionId>) {
         let mut expired = Vec::new();
         let changed = self.remove_members(|_, id, member| {
@@ -226,24 +231,24 @@ impl Consumers {
         (changed, expired)
     }
 
-    /// A group.
+    /// Returns a group if it is online.
     #[must_use]
     pub fn get(&self, group: &str) -> Option<&ConsumerGroup> {
         self.groups.get(group)
     }
 
-    /// All groups.
+    /// Iterates over all online groups.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
         self.groups.iter()
     }
 
-    /// A group as it is, or was when its last member left.
+    /// Returns a group's current state or, if it is offline, its state when the last member left.
     #[must_use]
     pub fn last_known(&self, group: &str) -> Option<&ConsumerGroup> {
         self.groups.get(group).or_else(|| self.offline.get(group))
     }
 
-    /// The groups behind `name`, in order: those with members and those that had some.
+    /// Iterates in name order over the online and offline groups that sort after `name`.
     pub fn last_known_after(&self, name: Option<&Arc<str>>) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
         let later = (name.map_or(Unbounded, Excluded), Unbounded);
         let (mut online, mut offline) =
@@ -256,12 +261,12 @@ impl Consumers {
         })
     }
 
-    /// A group was deleted; one that is used again comes with its next heartbeat.
+    /// Drops the offline state of a deleted group. If the group is used again, its next heartbeat registers it.
     pub fn remove_offline_group(&mut self, group: &str) {
         self.offline.remove(group);
     }
 
-    /// The groups that subscribe to a topic now.
+    /// Returns the online groups that subscribe to a topic.
     pub fn groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         self.groups.iter().filter(move |(_, group)| group.subscriptions.contains_key(topic)).map(|(name, _)| name)
     }
@@ -280,7 +285,7 @@ impl Consumers {
             }
             group.members.is_empty()
         });
-        // `extract_if` is lazy, and every group has to be visited even when `left` is full.
+        // `extract_if` is lazy, and every group has to be visited even when `offline` is full.
         let emptied: Vec<_> = emptied.collect();
         self.offline.extend(emptied.into_iter().take(free_slots));
         self.members_to_notify(&shrunk)
@@ -299,7 +304,8 @@ impl Consumers {
     }
 }
 
-/// Takes over subscriptions; `true` when a topic came or went (`ConsumerGroupInfo.updateSubscription`).
+/// Updates the group's subscriptions from a heartbeat. Returns whether a topic was added or removed (Java:
+/// `ConsumerGroupInfo.updateSubscription`).
 fn update_subscriptions(group: &mut ConsumerGroup, subscriptions: &[SubscriptionData]) -> bool {
     let before = group.subscriptions.len();
     group.subscriptions.retain(|topic, _| subscriptions.iter().any(|data| data.topic == *topic));

@@ -1,4 +1,4 @@
-//! Heartbeats, notifications, locks, and the figures of clients.
+//! Tests of heartbeats, group change notifications, queue locks and client metrics.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
@@ -6,7 +6,7 @@ use crate::broker::testing::{Bench, command, shown};
 use crate::protocol::codes::request::*;
 use crate::remoting::ConnectionId;
 
-/// Connections that were told of a change of group `g` since the last call.
+/// Returns the connections notified of a change to group `g` since the last call.
 fn notified(bench: &mut Bench) -> Vec<u64> {
     let notified_connection = |action: Action| match action {
         Action::NotifyClient { to, command } if command.code == NOTIFY_CONSUMER_IDS_CHANGED => {
@@ -99,5 +99,5 @@ fn check_client_config_validates_the_filter_expression() {
         "a = 1 AND b > 'x'",
         (23, "at character 13 of the expression: > 'x'"),
     );
-    check("enablePropertyFilter = true", "XPATH", "a", (1, "there are TAG and SQL92"));
+    check("enablePropertyFilter = true", "XPATH", "a", (1, "the supported types are TAG and SQL92"));
 }

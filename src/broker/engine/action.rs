@@ -1,4 +1,4 @@
-//! What the core wants done. The actor carries actions out in the order they were given.
+//! Actions: the side effects that the core requests. They are carried out in the order in which they were produced.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -31,97 +31,96 @@ pub use super::request::RequestId;
 pub use crate::broker::metadata::persistence::ConfigFile;
 pub use crate::broker::offsets::reset_plan::OffsetSearch;
 
-/// One thing to be done by the actor.
+/// A side effect for the machine or the actor to carry out.
 #[derive(Debug)]
 pub enum Action {
-    /// Answer a request; exactly one answer per request.
+    /// Sends a response. Every request gets exactly one.
     Reply {
-        /// Who waits.
+        /// The request to respond to.
         to: RequestId,
-        /// The answer; opaque and flags are the reply slot's to set.
+        /// The response. The reply slot sets its opaque and flags.
         response: Command,
     },
-    /// Count the body of a response that waits for the log among the outbound bytes, until its request is answered.
+    /// Counts the body of a response that is waiting for durability against the outbound byte limit until it is sent.
     ChargeResponse {
-        /// Who waits.
+        /// The request that the response belongs to.
         to: RequestId,
         /// The size of the body.
         bytes: usize,
     },
-    /// Append messages; all appends of a batch become one write. Comes back through `Core::on_appended`.
+    /// Appends messages. All appends of a batch become one write. The result goes to `Core::on_appended`.
     Append {
         /// The messages, one or a client's batch.
         messages: Append,
         /// What to do with the result.
         then: AfterAppend,
     },
-    /// The same for a plain send; comes back through `Core::on_plain_appended`.
+    /// Appends a send accepted by the fast path. The result goes to `Core::on_plain_appended`.
     AppendFastPath(AcceptedSend),
-    /// Answer a send with what is still to be built.
+    /// Responds to a send with a response that has not been built yet.
     RespondLazily {
-        /// Who waits.
+        /// The request to respond to.
         to: RequestId,
-        /// What the answer is made of.
+        /// The data from which the response is built.
         lazy_response: Box<dyn LazyResponse>,
     },
-    /// Read a queue for a pull. Found messages are answered by the reader; anything else comes back as
-    /// `Event::PullEmpty`.
+    /// Reads a queue for a pull. The reader responds if it finds messages, and otherwise reports `Event::PullEmpty`.
     Pull {
-        /// The pull with all that its answer needs.
+        /// The pull, with everything needed to build its response.
         pull: Box<Pull>,
     },
-    /// Read the store and answer, with nothing for the core to decide afterwards.
+    /// Reads the store and responds without involving the core again.
     Query {
-        /// Who waits.
+        /// The request to respond to.
         to: RequestId,
         /// What to look up.
         query: Box<Query>,
     },
-    /// Ask a NameServer for the queues of a topic, and answer with a client's share of them.
+    /// Fetches a topic's route from a NameServer and responds with the queues assigned to a client.
     QueryAssignment {
-        /// Who waits.
+        /// The request to respond to.
         to: RequestId,
-        /// Its share.
+        /// The parameters that determine the client's queues.
         assignment: crate::broker::pop::handler::assignment::ClientAssignment,
     },
-    /// Read one record; comes back as `Event::RecordRead`.
+    /// Reads one record. The result is `Event::RecordRead`.
     ReadRecord {
-        /// Where it starts.
+        /// The record's commit log offset.
         at: PhysicalOffset,
-        /// What it is for.
+        /// The operation that needs the record.
         then: AfterRecord,
     },
-    /// Read the next units of a delay level's queue; comes back as `Event::DelayedRead`.
+    /// Reads the next entries of a delay level's queue. The result is `Event::DelayedRead`.
     ReadDelayed {
         /// Delay level, from 1.
         level: usize,
-        /// The first unit to read.
+        /// The first queue offset to read.
         from: QueueOffset,
     },
-    /// Read the store for a part of the broker; comes back as the event that the scan makes.
+    /// Reads the store on behalf of a feature. The result is the event that the scan returns.
     Scan(Arc<dyn Scan>),
-    /// Find the offsets of a time in several queues; comes back as `Event::OffsetsFound`.
+    /// Looks up a timestamp's offset in several queues. The result is `Event::OffsetsFound`.
     FindOffsets {
         /// The search.
         search: Box<OffsetSearch>,
     },
-    /// Send a request that expects no answer to a client.
+    /// Sends a one-way request to a client.
     NotifyClient {
         /// The client's connection.
         to: ConnectionId,
         /// The request.
         command: Command,
     },
-    /// Send a request to a client and relay its answer.
+    /// Sends a request to a client and relays its response.
     CallClient {
         /// The client's connection.
         to: ConnectionId,
         /// The request.
         command: Command,
-        /// Who waits for the client's answer.
+        /// The original request, which receives the client's response.
         then: RequestId,
     },
-    /// Send a reply to the client that has asked for it; comes back as `Event::ReplyPushed`.
+    /// Pushes a request-reply reply message to the requesting client. The result is `Event::ReplyPushed`.
     PushReply {
         /// The client's connection.
         to: ConnectionId,
@@ -130,163 +129,163 @@ pub enum Action {
         /// The reply.
         reply: Box<PendingReply>,
     },
-    /// Ask several clients how far they have come, and answer with what `requests::forward::progress_of` makes of it.
+    /// Queries several clients for their consumer offsets and responds with the result of `merge_consumer_status`.
     CallClients {
         /// Client ids and their connections; at least one.
         clients: Vec<(Arc<str>, ConnectionId)>,
         /// The request, the same for all.
         command: Command,
-        /// Who waits.
+        /// The original request, which receives the merged response.
         then: RequestId,
     },
-    /// Write a configuration file atomically; comes back as `Event::Persisted`.
+    /// Writes a metadata file atomically. The result is `Event::Persisted`.
     Persist {
-        /// Which one.
+        /// The file to write.
         file: ConfigFile,
         /// Its whole content.
         content: Vec<u8>,
     },
-    /// Write the epochs of the log; comes back as `Event::EpochsSaved`.
+    /// Writes the epoch file. The result is `Event::EpochsSaved`.
     SaveEpochs {
         /// The whole file.
         content: String,
     },
-    /// Write which slaves this master has; comes back as `Event::SlavesSaved`.
+    /// Writes the list of this master's slaves. The result is `Event::SlavesSaved`.
     SaveSlaves {
         /// The whole file.
         content: String,
     },
-    /// Write what a member of a DLedger group must not forget; comes back as `raft::Event::Saved` or `SaveFailed`.
+    /// Persists a DLedger member's Raft hard state. The result is `raft::Event::Saved` or `SaveFailed`.
     SaveRaftState {
-        /// All of it.
+        /// The complete state to persist.
         hard_state: HardState,
     },
-    /// Say something to another member of the DLedger group; it may be lost.
+    /// Sends a Raft message to another member of the DLedger group. Delivery is not guaranteed.
     SendRaftMessage {
-        /// To whom.
+        /// The recipient.
         to: MemberId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// The log follows that member in that term, or nobody; links of other terms are dropped.
+    /// Sets the DLedger member to replicate from in a term. Links of other terms are dropped.
     FollowMember {
         /// The term.
         term: Term,
-        /// Its leader.
+        /// The leader of the term, or `None` to stop replicating.
         leader: Option<MemberId>,
-        /// Where the leader takes requests, once it has said so.
+        /// The leader's request address, once the leader has announced it.
         request_address: Option<SocketAddr>,
     },
-    /// The log follows the master that a Controller has elected, or nobody; links of other epochs are dropped.
+    /// Sets the Controller-elected master to replicate from, if there is one. Links of other epochs are dropped.
     FollowMaster {
         /// The master epoch.
         term: Term,
-        /// Where it is.
+        /// The master's addresses.
         master: Upstream,
     },
-    /// Write or remove a file of a broker under a Controller; comes back as `Event::ReplicaFileSaved`.
+    /// Writes or removes a state file of Controller mode. The result is `Event::ReplicaFileSaved`.
     SaveReplicaFile {
-        /// Which.
+        /// The kind of file.
         file: ReplicaFile,
-        /// Where it is.
+        /// The file's path.
         path: PathBuf,
-        /// All of it; none removes it.
+        /// The complete content, or `None` to remove the file.
         content: Option<String>,
     },
-    /// The log is synced now, whatever the flush mode.
+    /// Flushes the commit log now, regardless of the flush mode.
     FlushLog,
-    /// The log takes a leader's bytes from now on, instead of messages.
+    /// Switches the store from appending messages to accepting data replicated from a leader.
     BecomeFollower,
-    /// The DLedger group has committed everything below.
+    /// Advances the store's commit offset to what the DLedger group has committed.
     Commit {
-        /// The end.
+        /// The end of the committed data (exclusive).
         end: PhysicalOffset,
     },
-    /// This broker cannot go on.
+    /// Ends this broker with a fatal error.
     Fail {
-        /// Why.
+        /// The cause of the failure.
         reason: String,
     },
-    /// The consume queues of a deleted topic go.
+    /// Deletes the consume queues of a deleted topic.
     DeleteTopic {
-        /// Its name.
+        /// The topic name.
         topic: Arc<str>,
     },
-    /// Files of the store that are due go now.
+    /// Deletes expired store files immediately.
     Clean(CleanupTarget),
-    /// The topics changed: tell the NameServers.
+    /// Registers the changed topics with the NameServers.
     RegisterTopics,
-    /// The broker takes part in its group, or waits for something else before it does.
+    /// Publishes whether the broker is online or still waiting in the pre-online phase.
     SetPresence(Presence),
-    /// A slave's master is here.
+    /// Sets the address of this slave's master.
     SetUpstream(Upstream),
-    /// Ask another broker of the group; comes back as `Event::CallCompleted`.
+    /// Sends a request to another broker of the group. The result is `Event::CallCompleted`.
     CallMember {
         /// `ip:port`.
         address: String,
         /// The request.
         command: Command,
-        /// How long it may take, the connection included.
+        /// The timeout, including the time to connect.
         timeout_millis: u64,
-        /// What it is for.
+        /// The operation that needs the response.
         then: AfterCall,
     },
-    /// Ask the broker whose log is copied; comes back as `Event::CallCompleted`.
+    /// Sends a request to the broker that this one replicates from. The result is `Event::CallCompleted`.
     CallUpstream {
         /// The request.
         command: Command,
-        /// What it is for.
+        /// The operation that needs the response.
         then: AfterCall,
     },
-    /// The store is to know where queues end whose messages its copy of the log will not have.
+    /// Gives the store the max offsets of queues whose messages this replica's log will not contain.
     AdoptQueueEnds {
-        /// Where.
+        /// The max offset of each queue.
         ends: QueueEnds,
     },
-    /// The store is to forget those ends: they are of another log.
+    /// Discards the offsets set by `AdoptQueueEnds`, because they belong to a different commit log.
     ClearQueueEnds,
-    /// Have another master store a message that this slave may not; comes back as `Event::Escaped`.
+    /// Forwards a message that this slave may not store to another master. The result is `Event::Escaped`.
     Escape {
         /// The message.
         message: Box<NewMessage>,
-        /// Write queues of its topic here.
+        /// The number of write queues that the message's topic has on this broker.
         queues: i32,
         /// What to do with the result.
         then: AfterEscape,
     },
-    /// The configuration changed at run time: the store takes over what concerns it.
+    /// Applies a runtime configuration change to the store.
     Reconfigure {
         /// The new configuration.
         config: Arc<Broker>,
     },
-    /// The broker's own properties file is to hold changed keys (code 25); its other lines stay. Comes back as
-    /// `Event::ConfigWritten`.
+    /// Writes keys changed by UPDATE_BROKER_CONFIG (code 25) to the broker's properties file, keeping its other lines.
+    /// The result is `Event::ConfigWritten`.
     RewriteConfig {
         /// The file.
         path: PathBuf,
         /// The keys.
         changes: Vec<Change>,
     },
-    /// Close a client's connection that has not been heard of for too long.
+    /// Closes the connection of a client that has been inactive for too long.
     Disconnect {
         /// The connection.
         connection: ConnectionId,
-        /// Why, for the log.
+        /// The reason to log.
         reason: &'static str,
     },
 }
 
-/// What an operator has cleaned up.
+/// The files that an operator's cleanup request deletes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CleanupTarget {
-    /// Expired files of the log, whatever the hour.
+    /// Expired commit log files, regardless of the configured deletion hour.
     Log,
-    /// Files of queues and index that point to deleted files of the log.
+    /// Consume queue and index files that point into deleted commit log files.
     Queues,
 }
 
 impl AfterAppend {
-    /// Whether the append continues the life of a message that was accepted earlier.
+    /// Returns whether the append is a follow-up to a message accepted earlier, such as its retry or delayed delivery.
     pub(super) fn copies_accepted_message(&self) -> bool {
         matches!(
             self,
@@ -299,77 +298,77 @@ impl AfterAppend {
     }
 }
 
-/// What an append was for.
+/// The purpose of an append, which determines how its result is handled.
 #[derive(Debug)]
 pub enum AfterAppend {
-    /// A producer waits.
+    /// A producer's send.
     Send(Box<crate::broker::send::handler::PendingSend>),
-    /// A record of the journal of lite topics; nobody waits for it.
+    /// A record of the lite topic journal. No request waits for it.
     LiteJournal,
     /// A transaction ends, or its half message is copied.
     Transaction(Box<crate::broker::transactions::TransactionWrite>),
-    /// A consumer has answered a message.
+    /// A consumer's reply message (request-reply).
     Reply {
         /// The reply.
         reply: Box<PendingReply>,
-        /// Whether the asker has it.
+        /// The result of pushing the reply to the requesting client.
         push_result: Result<(), Error>,
-        /// What the answer waits for.
+        /// The durability required before responding.
         durability: Durability,
     },
-    /// A consumer gave a message back.
+    /// A message that a consumer sent back for retry.
     SendBack {
-        /// Who waits.
+        /// The request to respond to.
         to: RequestId,
-        /// Its group.
+        /// The consumer group.
         group: Arc<str>,
-        /// The topic the message first had.
+        /// The message's original topic.
         topic: Arc<str>,
         /// Whether it went to the dead letter queue.
         is_dead_letter: bool,
-        /// What the answer waits for.
+        /// The durability required before responding.
         durability: Durability,
     },
     /// A delayed message came due.
     Delayed {
         /// Delay level, from 1.
         level: usize,
-        /// Its place in the level's queue.
+        /// The message's offset in the delay level's queue.
         offset: QueueOffset,
         /// The topic it was delivered to.
         topic: Arc<str>,
     },
-    /// A timer came due or is copied forward, or this is the progress behind such.
+    /// A timer message that is delivered or copied forward, or the progress record that follows such messages.
     Timer {
-        /// The topic it went to.
+        /// The destination topic.
         topic: Arc<str>,
     },
-    /// An operator has deleted a topic.
+    /// The tombstone of a topic that an operator deleted.
     Tombstone {
-        /// Who waits; nobody for a retry topic that is deleted with its topic or group.
+        /// The request to respond to. `None` for a retry topic that is deleted along with its topic or group.
         to: Option<RequestId>,
         /// The topic.
         topic: Arc<str>,
     },
-    /// A producer takes a timer back.
+    /// A producer's recall of a timer message.
     Recall {
         /// The request.
         recall: Box<crate::broker::scheduled::timer::handler::recall::Recall>,
-        /// What the answer waits for.
+        /// The durability required before responding.
         durability: Durability,
     },
     /// A change of the topics or groups of a DLedger group.
     MetadataChange {
-        /// Which of this member's changes.
+        /// The sequence number of the change among those made by this member.
         sequence: u64,
-        /// Who waits for it to be committed.
+        /// The responses to send once the change is committed.
         responses: Vec<(RequestId, Command)>,
     },
     /// A checkpoint, an ack, or the copy of a popped message.
     Pop(crate::broker::pop::PopAppendTag),
     /// Consumer offsets of a DLedger group.
     Offsets {
-        /// Which.
+        /// The offset table that was appended.
         table: OffsetTable,
     },
     /// The first record of a term in a DLedger group.
@@ -379,69 +378,69 @@ pub enum AfterAppend {
     },
 }
 
-/// What another member of the group was asked for.
+/// The purpose of a request to another broker of the group, which determines how its response is handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AfterCall {
-    /// This broker joins its group.
+    /// A query made during this broker's pre-online phase.
     PreOnline {
-        /// The question.
+        /// The query that was sent.
         request: PreOnlineQuery,
     },
-    /// A client locks queues on more than half of the group.
+    /// A client's request to lock queues on a majority of the group.
     Lock {
-        /// Who waits.
+        /// The request to respond to.
         to: RequestId,
     },
-    /// This broker is to know where queues end.
+    /// A query for the max offsets of all queues.
     QueueEnds,
-    /// This broker is under a Controller.
+    /// A call made in Controller mode.
     ControllerMode(controller_mode::ReplicaCall),
-    /// This slave is to know which timers its master has delivered.
+    /// A slave's query for its master's timer delivery progress.
     TimerProgress,
-    /// Whatever comes of it.
+    /// A call whose response is ignored.
     Ignore,
 }
 
-/// What a message was given to another master for.
+/// The purpose of a message forwarded to another master, which determines how the result is handled.
 #[derive(Debug)]
 pub enum AfterEscape {
     /// An open transaction is handed over.
     HalfMessage {
-        /// In which of the times that this slave has acted.
+        /// Identifies the period as acting master in which this slave forwarded the message.
         generation: u64,
-        /// The place of its half message.
+        /// The queue offset of the half message.
         offset: QueueOffset,
     },
-    /// This timer came due.
+    /// A timer message that came due.
     Timer(Box<NewMessage>),
     /// A delayed message came due.
     Delayed {
         /// Delay level, from 1.
         level: usize,
-        /// Its place in the level's queue.
+        /// The message's offset in the delay level's queue.
         offset: QueueOffset,
     },
-    /// A consumer gave a message back.
+    /// A message that a consumer sent back for retry.
     SendBack {
-        /// Who waits.
+        /// The request to respond to.
         to: RequestId,
-        /// Its group.
+        /// The consumer group.
         group: Arc<str>,
-        /// The topic the message first had.
+        /// The message's original topic.
         topic: Arc<str>,
         /// Whether it goes to the dead letter queue.
         is_dead_letter: bool,
     },
 }
 
-/// What a record was read for.
+/// The operation for which a record was read.
 #[derive(Debug)]
 pub enum AfterRecord {
     /// CONSUMER_SEND_MSG_BACK.
     SendBack(Box<crate::broker::retry::handler::send_back::SendBack>),
     /// CONSUME_MESSAGE_DIRECTLY: the record goes to a client as body.
     ConsumeDirectly {
-        /// Who waits.
+        /// The request to respond to.
         to: RequestId,
         /// The client.
         client: ConnectionId,
@@ -450,12 +449,12 @@ pub enum AfterRecord {
     },
 }
 
-/// What the rest of the container learns of a broker's topics and settings.
+/// The topics and settings that a broker publishes to the container for registration with NameServers.
 #[derive(Clone, Debug)]
 pub struct RegistrationInfo {
-    /// Who announces; of a member of a DLedger group the id of its present role.
+    /// The identity to register. For a DLedger member, the broker id reflects its current role.
     pub identity: BrokerIdentity,
-    /// What it is now.
+    /// The broker's current role.
     pub role: Role,
     /// The configuration in force, with all that was changed at run time.
     pub config: Arc<Broker>,

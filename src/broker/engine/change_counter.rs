@@ -1,4 +1,4 @@
-//! How often a table has changed, and whether its file knows.
+//! Change tracking for tables that are persisted to a file.
 
 /// Counts the changes of a table; the count starts anew with the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -8,12 +8,12 @@ pub struct ChangeCounter {
 }
 
 impl ChangeCounter {
-    /// The table has changed.
+    /// Records one change.
     pub fn record_change(&mut self) {
         self.count += 1;
     }
 
-    /// The table has changed, or has not.
+    /// Records one change if `changed` is true.
     pub fn record_change_if(&mut self, changed: bool) {
         self.count += u64::from(changed);
     }
@@ -24,12 +24,12 @@ impl ChangeCounter {
         self.count != self.saved
     }
 
-    /// The table is about to be written; later changes make it dirty again.
+    /// Marks the table clean because it is about to be written. Later changes make it dirty again.
     pub fn begin_save(&mut self) {
         self.saved = self.count;
     }
 
-    /// Changes so far.
+    /// Returns the number of changes so far.
     #[must_use]
     pub fn count(self) -> u64 {
         self.count

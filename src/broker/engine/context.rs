@@ -1,4 +1,5 @@
-//! What every part may look at while the broker handles something: the time, the settings, the log, and what the broker is now.
+//! The context that every feature may read during a turn: the time, the configuration, the store view and the broker's
+//! role.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,25 +11,25 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::raft::MemberId;
 use crate::store::View;
 
-/// The surroundings of a decision.
+/// The shared context of the current turn.
 pub struct Turn {
-    /// The time of what is being handled. `now` beside it is its wall clock.
+    /// The time of the event being handled. A `now` parameter passed alongside is its wall-clock part.
     pub time: Now,
-    /// What is configured, with all that was changed at run time.
+    /// The current configuration, including runtime changes.
     pub config: Arc<Broker>,
-    /// The log and its queues.
+    /// A read-only view of the commit log and consume queues.
     pub view: View,
-    /// Cluster and name, and the id of its present role.
+    /// The cluster name, the broker name, and the broker id of the current role.
     pub identity: BrokerIdentity,
-    /// What it is now: the configuration, or its DLedger group, decides that.
+    /// The current role, as configured or elected.
     pub role: Role,
-    /// When it began.
+    /// The time at which the broker started.
     pub started: Now,
     broker_properties: String,
 }
 
 impl Turn {
-    /// Of a broker that begins.
+    /// Creates the context of a starting broker.
     #[must_use]
     pub fn new(config: Arc<Broker>, view: View, time: Now) -> Turn {
         let (role, id) = initial_role(&config);
@@ -36,30 +37,30 @@ impl Turn {
         Turn { time, view, identity, role, started: time, broker_properties: broker_properties(&config), config }
     }
 
-    /// Another configuration is in force.
+    /// Replaces the configuration.
     pub fn reconfigure(&mut self, config: Arc<Broker>) {
         (self.broker_properties, self.config) = (broker_properties(&config), config);
     }
 
-    /// What the broker adds to the properties of every message.
+    /// Returns the properties that the broker adds to every message.
     #[must_use]
     pub fn broker_properties(&self) -> &str {
         &self.broker_properties
     }
 
-    /// It is something else from now on.
+    /// Changes the broker's role and id.
     pub fn set_role(&mut self, role: Role, id: BrokerId) {
         (self.role, self.identity.id) = (role, id);
     }
 
-    /// Whether this broker copies another one: it takes no messages, delivers none that are delayed, and its topics and groups are its
-    /// master's.
+    /// Returns whether this broker is a slave. A slave accepts no sends, delivers no delayed messages, and gets its
+    /// topics and groups from its master.
     #[must_use]
     pub fn is_slave(&self) -> bool {
         self.role == Role::Slave
     }
 
-    /// Where messages say they are stored: the broker's own address, not the container's.
+    /// Returns the store host recorded in messages: the broker's own address, not the container's.
     #[must_use]
     pub fn store_host(&self) -> SocketAddr {
         SocketAddr::new(self.config.addresses.client, self.config.ports.main)
@@ -71,13 +72,13 @@ impl Turn {
         self.config.store.flush.disk
     }
 
-    /// Whether producers are answered when their message is on disk.
+    /// Returns whether a send is acknowledged only after its message is flushed to disk.
     #[must_use]
     pub fn waits_for_flush(&self) -> bool {
         self.flush_disk_type() == FlushDiskType::Sync
     }
 
-    /// Up to where the log is as safe as the flush mode promises.
+    /// Returns the offset up to which the commit log is as durable as the flush mode promises.
     #[must_use]
     pub fn durable_offset(&self) -> PhysicalOffset {
         if self.waits_for_flush() { self.view.flushed() } else { self.view.log_range().1 }
@@ -98,7 +99,7 @@ fn broker_properties(config: &Broker) -> String {
     text
 }
 
-/// As what a broker begins: a member of a DLedger group as a follower.
+/// Returns the role and id with which a broker starts. A DLedger member starts as a follower.
 #[must_use]
 pub fn initial_role(config: &Broker) -> (Role, BrokerId) {
     match &config.dledger {

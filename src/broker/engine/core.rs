@@ -1,7 +1,7 @@
-//! The decisions of a broker, pure: (state, now, event) in, actions out.
+//! The pure decision logic of a broker: it takes the state, the time and an event, and produces actions.
 //!
-//! The only thing the core reads besides its own tables is the store's view, and of it only what is in memory (ends of
-//! queues). Everything that may wait is an action whose result comes back as an event.
+//! Besides its own tables, the core reads only the in-memory part of the store's view, such as queue offset ranges.
+//! Anything that may block is an action whose result returns as an event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,10 +76,10 @@ use crate::broker::{lite, transactions};
 
 pub use super::request::Client;
 
-/// Silent clients and expired locks are looked for this often (Java: `ClientHousekeepingService`).
+/// The interval between checks for inactive clients and expired locks (Java: `ClientHousekeepingService`).
 const HOUSEKEEPING_MILLIS: i64 = 10_000;
 
-/// What a broker's files held at start, by [`ConfigFile`].
+/// The contents of a broker's metadata files at startup (see [`ConfigFile`]).
 #[derive(Debug, Default)]
 pub struct LoadedMetadata {
     /// `topics.json`.
@@ -96,13 +96,13 @@ pub struct LoadedMetadata {
     pub order_info: Option<Vec<u8>>,
     /// The epochs of its log, as they are on disk.
     pub epochs: Epochs,
-    /// The slaves that a master had.
+    /// The slaves known to this master before it restarted.
     pub slaves: SlavesFile,
-    /// Those it waits for before it leads.
+    /// The slaves that this master must wait for before it accepts writes.
     pub awaited_slaves: Option<SlavesFile>,
 }
 
-/// A broker's state: parts that know nothing of each other, and what all of them may look at.
+/// A broker's state: the independent states of its features, and the context that they share.
 pub struct Core {
     /// Time, settings, log and role.
     pub turn: Turn,
@@ -113,28 +113,28 @@ pub struct Core {
     pub(crate) consumption: Consumption,
     pub(crate) pop: PopState,
     pub(crate) schedule: Schedule,
-    /// Who decides the role, and what the others of its name have.
+    /// High-availability state: how the role is decided, and the progress of the group's other replicas.
     pub ha: Leadership,
     pub(crate) responses: PendingResponses,
     pub(crate) stats: Stats,
-    /// The changes of the topics when the metrics last looked for new ones.
+    /// The topic table's change count when the metrics last checked for new topics.
     pub(crate) metrics_topic_revision: Option<u64>,
     pub(crate) deferred_queries: DeferredQueries,
     pub(crate) unique_ids: UniqueIds,
-    /// Turns of queues for producers that leave the choice to the broker.
+    /// The round-robin counter for sends that let the broker choose the queue.
     pub(crate) next_queue_index: i32,
     /// Counts the changes of the configuration.
     pub(crate) config_version: DataVersion,
-    /// Why the store takes no more messages.
+    /// The reason why the store has failed, if it has.
     pub(crate) store_failure: Option<String>,
     last_housekeeping: Moment,
 }
 
 impl Core {
-    /// The core of a broker whose store is open; `seed` makes its unique ids differ from those of its last run.
+    /// Creates the core of a broker whose store is open. `seed` makes its unique ids differ from those of its last run.
     ///
     /// # Errors
-    /// When a configuration file is not JSON of Java's form.
+    /// Fails if a metadata file is not JSON in the Java broker's format.
     pub fn new(
         config: Arc<Broker>,
         view: View,
@@ -150,7 +150,7 @@ impl Core {
         let mut offsets = offsets.map_err(in_file(ConfigFile::offsets(&config.store)))?.unwrap_or_default();
         offsets.set_separate_lmq_table(config.store.lmq);
         if config.dledger.is_none() {
-            // The directory was a member's once.
+            // The file may still hold a log position from when this store belonged to a DLedger member.
             offsets.set_log_position(None);
         }
         let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(in_file(ConfigFile::RequestModes))?;
@@ -226,12 +226,12 @@ impl Core {
             }
             Event::RecordRead { then, record } => self.on_record_read(then, record, actions),
             Event::TransactionsRead(found) => transactions::handler::on_read_done(self, *found, actions),
-            Event::RecallLookedUp { recall, status: fate } => recall::on_lookup_done(self, recall, fate, actions),
+            Event::RecallLookedUp { recall, status } => recall::on_lookup_done(self, recall, status, actions),
             Event::LiteRead(found) => lite::handler::on_read_result(self, *found, actions),
             Event::ReplyPushed { reply, response } => {
                 on_reply_pushed(&self.ha, &mut self.stats, &self.turn, reply, response, actions)
             }
-            Event::DelayedRead { level, from, entries: units } => self.on_delay_level_read(level, from, units, actions),
+            Event::DelayedRead { level, from, entries } => self.on_delay_level_read(level, from, entries, actions),
             Event::OffsetsFound { search, offsets } => self.on_reset_offsets_found(now, &search, offsets, actions),
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
@@ -272,7 +272,7 @@ impl Core {
         );
     }
 
-    /// The result of an append; `took` is how long the write of its batch lasted.
+    /// Handles the result of an append. `elapsed` is the duration of the write of its batch.
     pub fn on_appended(
         &mut self,
         now: Now,
@@ -304,15 +304,15 @@ impl Core {
             }
             AfterAppend::Send(sent) => self.on_send_appended(elapsed, sent, result, actions),
             AfterAppend::Transaction(written) => transactions::handler::on_write_done(self, *written, result, actions),
-            AfterAppend::Reply { reply, push_result: taken, durability: goal } => {
-                self.on_reply_stored(elapsed, (&reply, taken, goal), result, actions);
+            AfterAppend::Reply { reply, push_result, durability } => {
+                self.on_reply_stored(elapsed, (&reply, push_result, durability), result, actions);
             }
-            AfterAppend::SendBack { to, group, topic, is_dead_letter: dead, durability: goal } => match result {
+            AfterAppend::SendBack { to, group, topic, is_dead_letter: dead, durability } => match result {
                 Ok(appended) => {
                     self.stats.record_send_back(self.turn.time.steady, &topic, &group, dead);
-                    let after = match goal.is_immediate() {
+                    let after = match durability.is_immediate() {
                         true => ResponseGate::Immediate,
-                        false => ResponseGate::Stored { durability: goal, end: appended.end },
+                        false => ResponseGate::Stored { durability, end: appended.end },
                     };
                     if after == ResponseGate::Immediate {
                         self.stats.record_put_latency(elapsed);
@@ -335,8 +335,8 @@ impl Core {
                     self.respond(to, response, actions);
                 }
             }
-            AfterAppend::Recall { recall, durability: goal } => {
-                recall::on_appended(self, &recall, goal, result, actions)
+            AfterAppend::Recall { recall, durability } => {
+                recall::on_appended(self, &recall, durability, result, actions)
             }
             AfterAppend::Delayed { level, offset, topic } => match result {
                 Ok(appended) => {
@@ -345,7 +345,7 @@ impl Core {
                     self.schedule.delays.on_delivered(self.turn.time, level, offset, appended.end);
                 }
                 Err(error) => {
-                    tracing::warn!(broker = %self.turn.identity, level, %offset, %error, "delayed message not delivered yet");
+                    tracing::warn!(broker = %self.turn.identity, level, %offset, %error, "delayed message not delivered yet; it will be retried");
                     self.schedule.delays.on_delivery_failed(self.turn.time, level, offset);
                 }
             },
@@ -353,8 +353,8 @@ impl Core {
         append_metadata_changes(&mut self.metadata, &self.ha, &self.turn, now, first_new_action, actions);
     }
 
-    /// Runs after every batch of events: what time has brought, what must be saved or announced. `day` is the number of
-    /// the local day.
+    /// Runs after every batch of events: handles timeouts and due work, and saves or announces changes. `day` is the
+    /// number of the local day.
     pub fn run_maintenance(&mut self, now: Now, day: i64, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
         let steady = self.turn.time.steady;
@@ -397,7 +397,7 @@ impl Core {
         }
     }
 
-    /// When [`Core::run_maintenance`] has something to do next, without any event.
+    /// Returns the next time at which [`Core::run_maintenance`] has work to do even if no event arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
         let deadlines = [
@@ -426,7 +426,7 @@ impl Core {
         deadlines.into_iter().flatten().min().unwrap_or(self.last_housekeeping)
     }
 
-    /// What NameServers are to know of the topics.
+    /// Returns the identity, configuration and topics to register with the NameServers.
     #[must_use]
     pub fn registration_info(&self) -> super::action::RegistrationInfo {
         let permission = i32::from(self.turn.config.requests.permission);
@@ -445,7 +445,7 @@ impl Core {
         notify_consumer_ids_changed(&self.metadata, &self.turn, &changed, actions);
         self.pop.on_connection_closed(connection, &self.turn, actions);
         for pull in self.consumption.pending_pulls.release_connection(connection) {
-            // Nobody reads this; it gives the reply slot back.
+            // The connection is closed, so this response only serves to release the reply slot.
             actions.push(Action::Reply { to: pull.to, response: ok() });
         }
     }
@@ -489,7 +489,7 @@ impl Core {
         }
     }
 
-    /// Another member has answered.
+    /// Handles the result of a request to another broker.
     fn on_call_completed(
         &mut self,
         now: Millis,
@@ -498,12 +498,12 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         match then {
-            AfterCall::PreOnline { request: question } => self.on_pre_online_response(now, question, response, actions),
+            AfterCall::PreOnline { request } => self.on_pre_online_response(now, request, response, actions),
             AfterCall::Lock { to } => {
                 lock::on_vote_response(&mut self.clients, &self.ha, &self.turn, to, response, actions)
             }
             AfterCall::QueueEnds => self.ha.queue_ends.on_response(&self.turn, response, actions),
-            AfterCall::ControllerMode(question) => self.on_replica_response((question, response), actions),
+            AfterCall::ControllerMode(request) => self.on_replica_response((request, response), actions),
             AfterCall::TimerProgress => {
                 response.iter().for_each(|response| on_checkpoint_response(&mut self.schedule, response))
             }
@@ -551,12 +551,12 @@ impl Core {
 
     fn on_epochs_saved(&mut self, result: Result<(), String>) {
         if let Err(reason) = &result {
-            tracing::error!(broker = %self.turn.identity, reason, "epochs not written, will be tried again");
+            tracing::error!(broker = %self.turn.identity, reason, "cannot write the epoch file; the write will be retried");
         }
         self.ha.log.epoch_log.on_write_finished(self.turn.time.steady, result.is_ok());
     }
 
-    /// Nobody is left waiting for a flush that will not come.
+    /// Records the store failure and fails all responses that wait for a flush, which will never happen.
     fn on_store_failed(&mut self, now: Millis, reason: &str, actions: &mut Vec<Action>) {
         self.store_failure = Some(reason.to_owned());
         self.raft_event(now, raft::Event::DiskFailed { reason: reason.to_owned() }, actions);

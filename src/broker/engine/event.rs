@@ -1,4 +1,4 @@
-//! What the core is told.
+//! Events: the inputs of the core.
 
 use std::sync::Arc;
 
@@ -21,143 +21,143 @@ use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::broker::pull::long_poll::Pull;
 use crate::broker::send::handler::reply::PendingReply;
 
-/// One thing that happened.
+/// An input for the core to handle.
 #[derive(Debug)]
 pub enum Event {
-    /// A request came.
+    /// A request arrived.
     Request {
-        /// The number under which it is to be answered.
+        /// The id to use for the response.
         id: RequestId,
-        /// Who sent it.
+        /// The sender.
         client: Client,
         /// The request.
         command: Command,
     },
     /// A connection has ended.
     ConnectionClosed(ConnectionId),
-    /// A peer for which a scan was postponed has room again, or has gone.
+    /// A connection for which a scan was postponed has outbound capacity again, or has closed.
     CongestionCleared(ConnectionId),
-    /// A reader answered a pull with messages.
+    /// A reader responded to a pull with messages.
     PullCompleted(PullCompleted),
-    /// The store was read for those who pop.
+    /// A store read for POP requests finished.
     Pop(crate::broker::pop::PopScanResult),
     /// A reader found nothing for a pull.
     PullEmpty {
         /// The pull.
         pull: Box<Pull>,
-        /// What the store said.
+        /// The status and offsets that the store returned.
         read: ReadResult,
     },
-    /// A record was read, or is not there.
+    /// A single-record read finished.
     RecordRead {
-        /// What it was read for.
+        /// The operation that needs the record.
         then: AfterRecord,
         /// The record, or why it could not be read.
         record: Result<Option<Bytes>, String>,
     },
-    /// Half messages were read, or what the log says of them.
+    /// A read of half messages, or of their transaction state in the log, finished.
     TransactionsRead(Box<crate::broker::transactions::TransactionReadResult>),
-    /// The index was asked about a timer that is to be recalled.
+    /// The index lookup for a timer message that is being recalled finished.
     RecallLookedUp {
         /// The request.
         recall: Box<crate::broker::scheduled::timer::handler::recall::Recall>,
-        /// What the index knows.
+        /// The timer's status according to the index.
         status: crate::broker::scheduled::timer::handler::recall::TimerStatus,
     },
     /// Queues of lite topics were read.
     LiteRead(Box<crate::broker::lite::LiteReadResult>),
-    /// The client that has asked has taken its reply, or not.
+    /// The push of a reply message to the requesting client finished.
     ReplyPushed {
         /// The reply.
         reply: Box<PendingReply>,
-        /// The client's answer, or why there is none.
+        /// The client's response, or the error.
         response: Result<Command, String>,
     },
-    /// Units of a delay level were read.
+    /// A read of a delay level's queue finished.
     DelayedRead {
         /// Delay level, from 1.
         level: usize,
         /// The first offset asked for.
         from: QueueOffset,
-        /// The units from there on, or why they could not be read.
+        /// The entries starting at `from`, or the error.
         entries: Result<Vec<DelayedEntry>, String>,
     },
-    /// Offsets of a time were found, or not.
+    /// A search for offsets by timestamp finished.
     OffsetsFound {
         /// The search.
         search: Box<OffsetSearch>,
         /// The offset of each queue.
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
     },
-    /// Everything below is on disk.
+    /// The commit log is flushed up to this offset.
     Flushed(PhysicalOffset),
-    /// Messages can be read that could not before.
+    /// New messages have become readable.
     MessagesArrived(Vec<Arrival>),
-    /// Changes of the topics and groups of a DLedger group were dispatched: where each record starts, and the record.
+    /// Topic and group changes of a DLedger group were dispatched. Each record comes with its commit log offset.
     MetadataChanged(Vec<(PhysicalOffset, Bytes)>),
-    /// A configuration file was written, or not.
+    /// The write of a metadata file finished.
     Persisted {
-        /// Which.
+        /// The file.
         file: ConfigFile,
-        /// Why not.
+        /// Success, or the error text.
         result: Result<(), String>,
     },
-    /// The broker's own properties file was written, or not.
+    /// The write of the broker's properties file finished.
     ConfigWritten {
-        /// Why not.
+        /// Success, or the error text.
         result: Result<(), String>,
     },
-    /// News of a link to another member of the group.
+    /// An event of a replication link.
     Replication(LinkEvent),
-    /// The epoch file was written, or not.
+    /// The write of the epoch file finished.
     EpochsSaved {
-        /// Why not.
+        /// Success, or the error text.
         result: Result<(), String>,
     },
-    /// The file of a master's slaves was written, or not.
+    /// The write of the file that lists a master's slaves finished.
     SlavesSaved {
-        /// Why not.
+        /// Success, or the error text.
         result: Result<(), String>,
     },
-    /// A file of a broker under a Controller was written or removed, or not.
+    /// The write or removal of a Controller mode state file finished.
     ReplicaFileSaved {
-        /// Which.
+        /// The file.
         file: ReplicaFile,
-        /// Why not.
+        /// Success, or the error text.
         result: Result<(), String>,
     },
-    /// What a member of a DLedger group hears, or was written for it.
+    /// An input for the Raft state machine of a DLedger member, such as a peer's message or a finished state write.
     Raft(crate::raft::Event),
     /// The store will take no more messages.
     StoreFailed {
-        /// Why.
+        /// The cause of the failure.
         reason: String,
     },
-    /// A table of this slave's master.
+    /// This slave fetched a metadata table from its master.
     MetadataFetched(Fetched),
-    /// What this slave's master has, or that it is away.
+    /// This slave learned its master's progress, or that the master is unreachable.
     MasterStatus(UpstreamStatus),
-    /// The NameServers have said who is in the group.
+    /// The NameServers reported the members of the broker group.
     MembersUpdated(Members),
-    /// Another member of the group has answered, or not.
+    /// A request to another broker of the group finished.
     CallCompleted {
-        /// What it was asked for.
+        /// The purpose of the request.
         then: AfterCall,
-        /// The answer, or why there is none.
+        /// The response, or the error.
         response: Result<Command, String>,
     },
-    /// Another master has stored a message, or none has.
+    /// An attempt to store a message on another master finished.
     Escaped {
-        /// What it was for.
+        /// The purpose of the message.
         then: AfterEscape,
-        /// Why not.
+        /// Success, or the error text.
         result: Result<(), String>,
     },
-    /// The broker stops: whoever waits is answered now.
+    /// The broker is stopping, so waiting requests get their responses now.
     Stopping,
 }
 
-/// A pull that was answered with messages.
+/// A pull that returned messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullCompleted {
     /// The topic.
@@ -166,31 +166,32 @@ pub struct PullCompleted {
     pub group: Arc<str>,
     /// The queue.
     pub queue: QueueId,
-    /// Where the next pull goes on.
+    /// The offset at which the next pull starts.
     pub next: QueueOffset,
-    /// Messages.
+    /// The number of messages returned.
     pub messages: usize,
-    /// Their bytes.
+    /// The total size of the messages.
     pub bytes: usize,
 }
 
 /// A message that waits in a delay level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelayedEntry {
-    /// Its place in the level's queue.
+    /// The message's offset in the delay level's queue.
     pub offset: QueueOffset,
-    /// When it comes due, as the consume queue says.
+    /// The due time recorded in the consume queue.
     pub due: Millis,
-    /// The message; none when the log has it no more.
+    /// The record, or `None` if the commit log no longer has it.
     pub record: Option<Bytes>,
-    /// It has not expired, and is not there: another copy of the log may have it.
+    /// Whether the record is missing although it has not expired. Another replica may still have it.
     pub is_corrupt: bool,
-    /// Whether a timer on disk replaces it already; none if retention did not want its file when it was read.
+    /// Whether a timer message on disk already replaces this message. `None` if its commit log file was not about to
+    /// expire when it was read.
     pub is_copied_forward: Option<bool>,
 }
 
 impl Event {
-    /// The bytes of messages that a scan has read for a connection.
+    /// Returns the size of the messages that a scan has read for a connection.
     #[must_use]
     pub fn bytes_for(&self, connection: ConnectionId) -> usize {
         match self {

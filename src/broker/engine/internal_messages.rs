@@ -10,7 +10,7 @@ use crate::protocol::properties::key;
 use crate::protocol::{properties, timer, topic_name};
 use crate::store::NewMessage;
 
-/// A message that a member writes for its group.
+/// Builds an internal message that a broker appends for the other replicas of its group.
 pub(in crate::broker) fn system_message(
     topic: &'static str,
     now: Millis,
@@ -33,7 +33,7 @@ pub(in crate::broker) fn system_message(
     }
 }
 
-/// Moves a message to the timer topic, whatever the time, and returns its slot.
+/// Moves a message to the timer topic without validating the delivery time, and returns its slot.
 pub fn schedule_as_timer(turn: &Turn, message: &mut NewMessage, time: Millis) -> Millis {
     let slot = timer::slot_of(time, turn.config.timers.precision_millis);
     move_to_timer_slot(message, slot);

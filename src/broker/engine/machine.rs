@@ -1,13 +1,13 @@
-//! One broker without its surroundings: what it decides, its log, and the only order in which a turn does things.
+//! The machine: a broker's core and store, without tasks or network. It defines the order of the steps of a turn.
 //!
 //! ```text
-//! what other members say -> links, finished jobs, reads -> requests       all of it is decided first
-//!   -> one write for all appends -> answers -> dispatch -> what is due    and again, as long as that appends something
-//!   -> jobs for the disk
+//! Raft events -> replication, finished jobs, reads -> requests                 all inputs are handled first
+//!   -> one write for all appends -> responses -> dispatch -> due work          repeated while this produces appends
+//!   -> disk jobs
 //! ```
 //!
-//! Whoever owns a machine (the actor, tests, simulators) gives it inputs and carries out what it cannot do by itself ([`Host`]); none of them
-//! knows the order.
+//! The owner of a machine (the actor, a test or a simulator) supplies inputs and carries out external actions
+//! ([`Host`]). No owner depends on the order above.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -32,50 +32,50 @@ use crate::broker::pop;
 use crate::broker::scheduled::timer::handler::dequeue::timer_delivery;
 use crate::broker::send::handler::fast_path::{AcceptedSend, PlainSend};
 
-/// What must be on disk before a table is.
+/// A disk write that must complete before a metadata file is written.
 pub type PrePersistHook = Box<dyn FnOnce(&dyn Disk) -> Result<(), store::Error> + Send>;
 
-/// A write to the log, for who measures it.
+/// Describes a commit log write, so that the host can measure it.
 #[derive(Clone, Copy, Debug)]
 pub enum LogWrite {
-    /// What a leader has sent.
+    /// Data replicated from a leader.
     Replicated,
     /// Messages of this broker.
     Messages {
-        /// Appends, each a message or a client's batch.
+        /// The number of appends, each a message or a client's batch.
         appends: usize,
-        /// After so long new sends are refused.
+        /// New sends are rejected once the write has lasted this long.
         busy_after: Duration,
-        /// Who has waited for so long is refused.
+        /// Queued sends are rejected once they have waited this long.
         send_wait: Duration,
     },
 }
 
-/// The surroundings of a machine.
+/// The environment of a machine, which performs its I/O.
 pub trait Host {
-    /// Does what the disk may hold up; how long it took.
+    /// Runs `work`, which may block on the disk, and returns its result and duration.
     fn write<T>(&mut self, log_write: LogWrite, work: impl FnOnce() -> T) -> (T, Duration);
-    /// Carries out what concerns others than the machine; what comes of it is an input of a later turn.
+    /// Carries out an action that is external to the machine. Its result becomes an input of a later turn.
     fn execute(&mut self, core: &Core, action: Action);
-    /// Answers a send. A host with other tasks leaves the building to one of them.
+    /// Responds to a send. A host that has other tasks may let one of them build the response.
     fn respond_lazily(&mut self, core: &Core, to: RequestId, response: Box<dyn LazyResponse>) {
         self.execute(core, Action::Reply { to, response: response.build() });
     }
-    /// What has come of actions at once, so that no other turn is needed for it.
+    /// Returns the next result of an action that completed immediately, so that the current turn can handle it.
     fn poll_event(&mut self) -> Option<Event> {
         None
     }
-    /// Writes a table atomically; its end is [`Event::Persisted`].
+    /// Writes a metadata file atomically and reports completion as [`Event::Persisted`].
     fn persist(&mut self, file: ConfigFile, content: Vec<u8>, pre_persist: Option<PrePersistHook>);
-    /// Runs a job of the store; its end is [`Input::Job`].
+    /// Runs a store job and reports completion as [`Input::Job`].
     fn submit_job(&mut self, job: Job);
 }
 
-/// Something that a machine hears.
+/// An input of a machine.
 pub enum Input {
-    /// For the core.
+    /// An event for the core.
     Event(Event),
-    /// A link to another member brings something.
+    /// An event of a replication link.
     Replication(LinkEvent),
     /// A job of the store has ended.
     Job(JobDone),
@@ -83,7 +83,7 @@ pub enum Input {
     JobLost,
 }
 
-/// What one turn hears; the order in which it came counts only within each list.
+/// The inputs of one turn. Arrival order is preserved within each list, but not between lists.
 #[derive(Default)]
 pub struct Inputs {
     raft_events: Vec<raft::Event>,
@@ -93,7 +93,7 @@ pub struct Inputs {
 }
 
 impl Inputs {
-    /// Whether nothing has come.
+    /// Returns whether there are no inputs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.raft_events.is_empty() && self.internal.is_empty() && self.client_events.is_empty()
@@ -106,7 +106,7 @@ impl Inputs {
         self.must_yield
     }
 
-    /// One more.
+    /// Adds an input to the list for its kind.
     pub fn push(&mut self, input: Input) {
         match input {
             Input::Event(Event::Raft(event)) => self.raft_events.push(event),
@@ -119,7 +119,7 @@ impl Inputs {
         }
     }
 
-    /// A request with what [`PlainSend::prepare`] has made of it in another task.
+    /// Adds a request for which another task has already run [`PlainSend::prepare`].
     pub fn push_prepared(&mut self, request: Event, fast_path: Option<Box<PlainSend>>) {
         self.client_events.push_back((request, fast_path));
     }
@@ -127,17 +127,18 @@ impl Inputs {
 
 /// A broker's state and its log.
 pub struct Machine {
-    /// Its decisions and all that they need.
+    /// The broker's state and decision logic.
     pub core: Core,
-    /// Its log, and what is made of it.
+    /// The commit log and the files derived from it.
     pub store: Store,
-    /// Frames of a leader that the store did not take.
+    /// The number of replication frames that the store rejected.
     rejected_frames: u64,
     failure: Option<String>,
     scratch: Scratch,
 }
 
-/// Lists of one turn, empty between turns: a turn with few requests should not cost more allocations than requests.
+/// Buffers reused across turns, so that a small turn does not need more allocations than it has requests. They are
+/// empty between turns.
 #[derive(Default)]
 struct Scratch {
     actions: Vec<Action>,
@@ -146,7 +147,7 @@ struct Scratch {
 }
 
 /// One of the appends that are written together.
-#[expect(clippy::large_enum_variant, reason = "the list is kept, a box would be an allocation for each")]
+#[expect(clippy::large_enum_variant, reason = "the list is reused, and boxing would cost an allocation per append")]
 enum PendingAppend {
     Messages(Append, AfterAppend),
     FastPath(AcceptedSend),
@@ -170,20 +171,20 @@ impl PendingAppend {
 }
 
 impl Machine {
-    /// Of what [`crate::broker::runtime::startup`] has opened.
+    /// Creates a machine from the store and core that [`crate::broker::runtime::startup`] opened.
     #[must_use]
     pub fn new(store: Store, core: Core) -> Machine {
         Machine { core, store, rejected_frames: 0, failure: None, scratch: Scratch::default() }
     }
 
-    /// Handles the inputs (all of them, unless [`Inputs::must_yield`] afterwards), and does what follows from them and
-    /// from the time. `day` is the number of the local day.
+    /// Runs one turn: handles the inputs, their consequences, and any work that is due. Requests may be left over if
+    /// [`Inputs::must_yield`] is true afterwards. `day` is the number of the local day.
     pub fn turn(&mut self, now: Now, day: i64, inputs: &mut Inputs, host: &mut impl Host) {
         let mut actions = std::mem::take(&mut self.scratch.actions);
         for event in inputs.raft_events.drain(..) {
             self.core.handle(now, Event::Raft(event), &mut actions);
         }
-        // Who leads no longer numbers no message of this turn.
+        // Apply role changes first, so that a deposed leader assigns no queue offsets in this turn.
         self.execute_all(now, &mut actions, host);
         for input in inputs.internal.drain(..) {
             self.handle_input(now, input, &mut actions, host);
@@ -206,19 +207,19 @@ impl Machine {
         self.scratch.actions = actions;
     }
 
-    /// When there is something to do without any input.
+    /// Returns the next time at which a turn is needed even if no input arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
         let deadlines = [self.store.next_deadline(), self.core.member_deadline()];
         deadlines.into_iter().flatten().fold(self.core.next_deadline(), Moment::min)
     }
 
-    /// Why it cannot go on; told once.
+    /// Takes the reason for a fatal failure, if one has occurred.
     pub fn take_failure(&mut self) -> Option<String> {
         self.failure.take()
     }
 
-    /// What links are to know of the log.
+    /// Returns the state of the commit log that is published to replication links.
     #[must_use]
     pub fn log_state(&self) -> LogState {
         self.core.ha.log_state(&self.core.turn, &self.store, self.rejected_frames)
@@ -239,7 +240,7 @@ impl Machine {
                 }
             }
             Input::Replication(incoming) => self.core.handle(now, Event::Replication(incoming), actions),
-            Input::JobLost => self.failure = Some("a job of the store panicked, see the log".to_owned()),
+            Input::JobLost => self.failure = Some("a store job panicked; see the log".to_owned()),
             Input::Job(done) => {
                 if done.is_disk_check() {
                     self.store.pin_from(pop::handler::retention_pin(&self.core));
@@ -257,13 +258,13 @@ impl Machine {
             store::Event::Failed(error) => self.on_store_failed(now, error.to_string(), actions),
             store::Event::TimersDue(due) => self.core.on_timers_due(now, due, actions),
             store::Event::Truncated(to) => {
-                tracing::warn!(broker = %self.core.turn.identity, %to, "the log was cut back to what the leader has");
+                tracing::warn!(broker = %self.core.turn.identity, %to, "truncated the commit log to match the leader");
                 self.core.handle(now, Event::Replication(LinkEvent::Truncate { to, term: None }), actions);
             }
             store::Event::QuarantineFailed(error) => {
                 self.core.ha.mark_diverged(
                     &self.core.turn,
-                    format!("stands apart: what the master has not cannot be set aside: {error}"),
+                    format!("has diverged: cannot quarantine the log data that the master lacks: {error}"),
                 );
                 self.rejected_frames += 1;
             }
@@ -271,7 +272,7 @@ impl Machine {
         }
     }
 
-    /// Carries out actions until none is left, then what time and the store want.
+    /// Carries out all pending actions, then runs time-based maintenance and submits the store's jobs.
     fn finish_turn(&mut self, now: Now, day: i64, actions: &mut Vec<Action>, host: &mut impl Host) {
         if self.store.awaits_epoch() && self.core.ha.log.epoch_log.is_saved() {
             self.store.epoch_saved();
@@ -282,7 +283,7 @@ impl Machine {
         self.try_become_leader(now);
         self.core.run_maintenance(now, day, actions);
         self.execute_all(now, actions, host);
-        // The upkeep may just have decided it; its epoch is to be saved now.
+        // Maintenance may just have made this broker the leader. If so, run it again to save the new epoch now.
         if self.try_become_leader(now) {
             self.core.run_maintenance(now, day, actions);
             self.execute_all(now, actions, host);
@@ -319,7 +320,7 @@ impl Machine {
                     Action::RespondLazily { to, lazy_response: response } => {
                         host.respond_lazily(&self.core, to, response)
                     }
-                    // What was sent to a topic before its deletion goes with it.
+                    // Append earlier sends first, so that they are deleted along with the topic.
                     Action::DeleteTopic { .. } if !self.scratch.batch.is_empty() => {
                         self.append(now, actions, host);
                         self.execute(action, host);
@@ -358,7 +359,7 @@ impl Machine {
         }
     }
 
-    /// What has come into the log goes into queues, index and tables.
+    /// Dispatches new commit log records to the consume queues, the index and the metadata tables.
     fn reput(&mut self, now: Now, actions: &mut Vec<Action>) {
         let mut arrivals = Vec::new();
         self.store.reput(&mut arrivals);
@@ -366,23 +367,26 @@ impl Machine {
             self.core.handle(now, Event::MessagesArrived(arrivals), actions);
         }
         let changes = self.store.take_metadata_changes();
-        // Under a Controller they are of the time when the log was a DLedger group's.
+        // In Controller mode, such records are left over from when the log belonged to a DLedger group, and are
+        // ignored.
         if !changes.is_empty() && self.core.ha.dledger_member().is_some() {
             self.core.handle(now, Event::MetadataChanged(changes), actions);
         }
         self.store.retain_from(self.core.oldest_unsaved_metadata_change());
     }
 
-    /// A master that has joined begins to assign numbers, when those of all records are known and what it has fetched is on disk.
-    /// Were its epoch to begin at bytes that a power failure takes, it would be forgotten with them, and its number given again.
+    /// Lets a master that is waiting to lead start assigning queue offsets, and returns whether it did.
+    ///
+    /// The offsets of all existing records must be known, and the data it has fetched must be flushed. If its epoch
+    /// began in data that a power failure then destroyed, the epoch would be lost too and its number reused.
     fn try_become_leader(&mut self, now: Now) -> bool {
         let became_leader = self.core.ha.waits_to_lead()
             && self.store.lead()
-            // The number of a term is never given again.
+            // DLedger need not wait for the flush, because a Raft term is never reused.
             && (self.core.ha.dledger_member().is_some() || self.store.flushed() == self.store.written());
         if became_leader {
             let end = self.store.written();
-            tracing::info!(broker = %self.core.turn.identity, %end, "leads");
+            tracing::info!(broker = %self.core.turn.identity, %end, "started leading");
             let changes = self.store.take_undispatched_metadata_changes();
             if self.core.ha.dledger_member().is_some() {
                 self.core.adopt_undispatched_changes(now.wall, &changes, end);
@@ -392,8 +396,8 @@ impl Machine {
         became_leader
     }
 
-    /// A write of the log fails in the turn, not in a job: nobody reports it, and a leader that went on would never commit again and
-    /// never be replaced.
+    /// Detects a failed commit log write. Such a write runs in the turn, so no job reports it. A leader that carried on
+    /// would never commit again and never be replaced.
     fn check_store_failure(&mut self, now: Now, actions: &mut Vec<Action>) {
         if self.failure.is_none()
             && let Some(reason) = self.store.poisoned().map(str::to_owned)
@@ -402,7 +406,7 @@ impl Machine {
         }
     }
 
-    /// Raft hears of it first: a leader hands over before its broker ends.
+    /// Notifies Raft before recording the failure, so that a leader hands over leadership before its broker ends.
     fn on_store_failed(&mut self, now: Now, reason: String, actions: &mut Vec<Action>) {
         tracing::error!(broker = %self.core.turn.identity, reason, "the store has failed");
         self.core.handle(now, Event::StoreFailed { reason: reason.clone() }, actions);
@@ -417,12 +421,13 @@ impl Machine {
             Action::FlushLog => self.store.request_flush(),
             Action::BecomeFollower => self.store.follow_master(),
             Action::Commit { end } => self.store.commit(end),
-            Action::AdoptQueueEnds { ends: told } => self.store.set_reported_ends(&told),
+            Action::AdoptQueueEnds { ends } => self.store.set_reported_ends(&ends),
             Action::ClearQueueEnds => self.store.clear_reported_ends(),
             Action::Reconfigure { config } => self.store.reconfigure(&config.store),
             Action::Fail { reason } => self.failure = Some(reason),
             Action::Persist { file, content } => {
-                // Whoever has deleted a topic is answered when this is on disk: then a crash must not bring its messages back.
+                // A topic deletion is acknowledged once this file is on disk. The store must persist the deletion
+                // first, or a crash could bring the topic's messages back.
                 let pre_persist =
                     (file == ConfigFile::Topics).then(|| Box::new(self.store.persist_deletions()) as PrePersistHook);
                 host.persist(file, content, pre_persist);

@@ -6,20 +6,20 @@ use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::remoting::ConnectionId;
 
-/// A request that still waits for its answer. The actor keeps the reply slot under this number.
+/// Identifies a request that awaits its response. The actor keeps the reply slot under this id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// Who sent a request.
+/// The sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client {
     /// The connection.
     pub connection: ConnectionId,
-    /// The other end, as messages store it (`bornHost`).
+    /// The client's address, which messages record as `bornHost`.
     pub remote: SocketAddr,
 }
 
-/// A success without more.
+/// Returns a success response without a body.
 #[must_use]
 pub fn ok() -> Command {
     Command { code: response::SUCCESS, ..Command::default() }

@@ -1,4 +1,5 @@
-//! What the parts of a broker still need of its log, as retention is told (`store/retention/pins.rs`).
+//! Retention pins: the commit log data that features still need and that retention must keep
+//! (`store/retention/pins.rs`).
 
 use super::action::AfterAppend;
 use super::consumption::Consumption;
@@ -10,19 +11,21 @@ use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
 use crate::store::{Backlog, Priority};
 
-/// Where the open transactions and the waiting messages of delay levels begin. These offsets are known in every role,
-/// and move on once the copies that [`crate::store::View::expiring_before`] asks for are safe.
+/// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message. They
+/// are known in every role, and advance once the copies requested by [`crate::store::View::expiring_before`] are
+/// durable.
 pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
     Backlog {
         half_message: Some(consumption.offsets.get(TRANSACTION_HALF, GROUP, QueueId(0)).unwrap_or_default()),
-        // They are copied forward as timers.
+        // Delayed messages are copied forward as timer messages, so they are reported only if timers are enabled.
         delay_levels: schedule.delays.undelivered().filter(|_| turn.config.timers.enabled).collect(),
     }
 }
 
 impl Leadership {
-    /// How far saved offsets may rely on the log: it is on disk, committed by its group, and at every slave that is linked, which gets
-    /// offsets sooner than bytes. A slave that is away holds nothing up, or it would pin the log.
+    /// Returns the offset up to which saved progress may rely on the commit log: the data is flushed, committed by the
+    /// group, and replicated to every connected slave. Slaves matter because they can receive offsets before the log
+    /// data. A disconnected slave is ignored, or it would block retention.
     pub(crate) fn safe_end_offset(&self, turn: &Turn) -> PhysicalOffset {
         let local = turn.view.flushed().min(turn.view.dispatched());
         let slowest = self.log.progress.replica_offsets().pop().filter(|_| self.dledger_member().is_none());
@@ -31,7 +34,7 @@ impl Leadership {
 }
 
 impl AfterAppend {
-    /// How full the disk may be for the append.
+    /// Returns the priority, which determines how full the disk may be for the append to be accepted.
     pub(crate) fn priority(&self) -> Priority {
         match self {
             // `Core::on_timers_due` has checked the space for the whole batch.

@@ -1,7 +1,7 @@
-//! Reads of the store that a part of the broker wants for itself.
+//! Scans: store reads that a feature makes for its own use.
 //!
 //! ```text
-//! part --Action::Scan--> a reader: page cache, then the I/O pool --one Event--> a later turn
+//! feature --Action::Scan--> a reader: page cache, then the I/O pool --one Event--> a later turn
 //! ```
 
 use std::fmt::Debug;
@@ -11,9 +11,10 @@ use crate::store::{ReadError, ReadMode, View};
 
 use super::event::Event;
 
-/// A read beside the turn. Scans may overtake each other, and end after the broker's role has changed.
+/// A read that runs outside the turn. Scans may finish out of order, and after the broker's role has changed.
 pub trait Scan: Debug + Send + Sync {
-    /// Reads, and says what the core is to hear. After [`ReadError::WouldBlock`] it is called again, with patience.
+    /// Reads the store and returns the event for the core. After [`ReadError::WouldBlock`] it is called again in
+    /// blocking mode.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -24,17 +25,17 @@ pub trait Scan: Debug + Send + Sync {
         false
     }
 
-    /// What the core hears when the read has failed.
+    /// Returns the event that reports a failed read.
     fn failure_event(&self, reason: String) -> Event;
 
-    /// The connections whose responses will carry what is read, each named once. The read begins only when all of them
-    /// have room; [`Event::bytes_for`] says how much of it they got.
+    /// Returns the connections whose responses will carry the data, without duplicates. The read starts only when all
+    /// have outbound capacity. [`Event::bytes_for`] gives the amount read for each.
     fn recipients(&self) -> Vec<ConnectionId> {
         Vec::new()
     }
 
-    /// What the core hears instead of a read when these recipients have no room. [`Event::CongestionCleared`] follows for each.
-    /// With `None` the read waits for them.
+    /// Returns the event to report instead of reading when these recipients are congested. [`Event::CongestionCleared`]
+    /// follows for each. With `None` the read waits for them.
     fn postponed_event(&self, _congested: Vec<ConnectionId>) -> Option<Event> {
         None
     }

@@ -21,7 +21,7 @@ pub struct FilterBudget {
 }
 
 impl FilterBudget {
-    /// The budget of a read that begins.
+    /// Creates the budget for a new read.
     #[must_use]
     pub fn new(read_mode: ReadMode) -> FilterBudget {
         FilterBudget { spent: 0, read_mode }

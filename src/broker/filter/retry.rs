@@ -1,10 +1,12 @@
-//! Which records of a retry topic a group receives. Pure.
+//! Selection of the records in a retry topic that belong to a consumer group. This module does no I/O.
 //!
-//! Clients derive the names of retry topics, and the names are ambiguous: `%RETRY%a_b_c` holds the POP retries of group `a` for topic `b_c`, those of
-//! group `a_b` for topic `c`, and the pull retries of group `a_b_c`. Each group has its own offsets in such a topic and skips the records of the others.
+//! Clients derive the names of retry topics, and the names are ambiguous: `%RETRY%a_b_c` holds the POP retries of group
+//! `a` for topic `b_c`, those of group `a_b` for topic `c`, and the pull retries of group `a_b_c`. Each group has its
+//! own offsets in such a topic and skips the records of the others.
 //!
-//! A group also skips the retries that an admin operation has discarded. A [`Discard`] names them by the end of the log at that moment. It is an
-//! attribute of the retry topic, so it is saved and replicated with the topic table in every HA mode, and Java and older releases keep it unchanged.
+//! A group also skips the retries that an admin operation has discarded. A [`Discard`] identifies them by the end of
+//! the log at that moment. It is an attribute of the retry topic, so it is saved and replicated with the topic table in
+//! every HA mode, and Java and older releases keep it unchanged.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +24,7 @@ use crate::store::{GetStatus, ReadBatch, ReadResult};
 const ATTRIBUTE_PREFIX: &str = "discarded:";
 const ANY: &str = "*";
 
-/// Whose retries in a retry topic are meant.
+/// The owner of a subset of the retries in a retry topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RetryOwner {
     /// The POP retries of this group.
@@ -34,20 +36,21 @@ pub enum RetryOwner {
 /// Retries that are not delivered any more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Discard {
-    /// Whose.
+    /// The owner of the discarded retries.
     pub owner: RetryOwner,
-    /// Only those that come from these queues of the original topic.
+    /// If set, only retries from these queues of the original topic are discarded.
     pub queues: Option<Range<i32>>,
-    /// They are stored before this position of the log.
+    /// Only retries stored before this commit log offset are discarded.
     pub end: PhysicalOffset,
-    /// And no later than this. After a failover has truncated the log, newer records may be stored before `end`.
+    /// Only retries stored no later than this time are discarded. After a failover has truncated the log, newer records
+    /// may be stored before `end`.
     pub time: Millis,
 }
 
 impl Discard {
-    /// Adds it to the attributes of a retry topic, and removes those whose records the log no longer has because it begins at `log_start`.
+    /// Adds this discard to a retry topic's attributes, and removes discards whose records all lie before `log_start`.
     ///
-    /// Returns how many of the oldest had to go as well, so that the rest takes `bytes_max` at most.
+    /// Also evicts the oldest discards until the attributes fit in `bytes_max`, and returns how many were evicted.
     pub fn add_to(
         &self,
         attributes: &mut BTreeMap<String, String>,
@@ -66,7 +69,7 @@ impl Discard {
         evicted
     }
 
-    /// Those in the attributes of a retry topic.
+    /// Parses the discards stored in a retry topic's attributes.
     pub fn from_attributes(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = Discard> {
         attributes.iter().filter_map(|(name, value)| Discard::parse(name, value))
     }
@@ -96,7 +99,8 @@ impl Discard {
         Some(Discard { owner, queues, end: PhysicalOffset(end.parse().ok()?), time: Millis(time.parse().ok()?) })
     }
 
-    /// Whether it applies to a retry of the group that owns it. A retry that does not name its original queue is kept unless all queues are meant.
+    /// Whether it applies to a retry of the group that owns it. A retry that does not name its original queue is kept
+    /// unless all queues are meant.
     fn covers(&self, record: &RecordView<'_>) -> bool {
         let queue = || record.property(key::ORIGIN_QUEUE_ID)?.parse().ok();
         let matches_topic = || match &self.owner {
@@ -110,11 +114,11 @@ impl Discard {
     }
 }
 
-/// What one group receives of one of its retry topics.
+/// Selects the records that one group receives from one of its retry topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetryFilter {
     topic: Arc<str>,
-    /// None for the group that the topic is named after.
+    /// The POP group that reads, or `None` if the reader is the group that the topic is named after.
     pop_group: Option<Arc<str>>,
     /// The topic may hold pull retries.
     has_pull_group: bool,
@@ -122,7 +126,7 @@ pub struct RetryFilter {
 }
 
 impl RetryFilter {
-    /// For the group that the retry topic is named after.
+    /// Creates the filter for the group that the retry topic is named after.
     #[must_use]
     pub fn for_pull_group(topic: &Arc<str>, attributes: &BTreeMap<String, String>) -> RetryFilter {
         let discards = Discard::from_attributes(attributes)
@@ -131,7 +135,7 @@ impl RetryFilter {
         RetryFilter { topic: Arc::clone(topic), pop_group: None, has_pull_group: true, discards }
     }
 
-    /// For a group whose POP retries the topic holds.
+    /// Creates the filter for a group whose POP retries the topic holds.
     #[must_use]
     pub fn for_pop_group(
         topic: &Arc<str>,
@@ -161,7 +165,7 @@ impl RetryFilter {
         is_own && !self.discards.iter().any(|discard| discard.covers(record))
     }
 
-    /// Removes the other records from what a pull has read.
+    /// Removes the records that the filter does not accept from a pull's batch.
     #[must_use]
     pub fn apply(&self, batch: ReadBatch) -> ReadBatch {
         if batch.read.status != GetStatus::Found {
@@ -180,7 +184,8 @@ impl RetryFilter {
         ReadBatch { read: ReadResult { status, bytes: records.len(), ..batch.read }, records: records.into(), lengths }
     }
 
-    /// The group whose POP retry the record is. A pull retry, which names this topic as the target of its delay, may have inherited the property.
+    /// Returns the owning group if the record is a POP retry. A pull retry may have inherited the group property, and
+    /// is recognized by having this topic as its `REAL_TOPIC`.
     fn pop_group_of<'a>(&self, record: &RecordView<'a>) -> Option<&'a str> {
         let group = record.property(key::ORIGIN_GROUP)?;
         let is_pop_retry = Source::popped_topic(&self.topic, group) != &*self.topic
@@ -189,10 +194,11 @@ impl RetryFilter {
     }
 }
 
-/// Attribute of a shared retry topic whose pull group was deleted. `mqadmin deleteSubGroup` deletes `%RETRY%group` next, and means only that group's part.
+/// Attribute of a shared retry topic whose pull group was deleted. `mqadmin deleteSubGroup` deletes `%RETRY%group`
+/// next, and means only that group's part.
 pub(crate) const PULL_GROUP_DELETED: &str = "pull.group.deleted";
 
-/// What a group receives of `pair.topic`; none unless that is one of its retry topics.
+/// Returns the group's filter for `pair.topic`, or `None` if that is not one of the group's retry topics.
 pub(crate) fn retry_filter_for(
     catalogue: &Catalogue,
     offsets: &ConsumerOffsets,

@@ -1,13 +1,14 @@
-//! Pulls that look for messages by their properties, which only the records have (Java: `ExpressionMessageFilter`).
+//! SQL92 filtering for pulls. It reads whole records, because only they hold the properties (Java:
+//! `ExpressionMessageFilter`).
 //!
 //! ```text
-//! pull --read--> some of them are wanted: answered
-//!        ^  |--> none: goes on behind them, up to MESSAGES_MAX; then its consumer is told how far it is
-//!        |  '--> nothing new: held
-//!        '-- a message comes --'
+//! pull --read--> some messages match: respond
+//!        ^  |--> none match: read on, up to SKIPPED_MESSAGES_MAX; then respond with the next offset
+//!        |  '--> no new messages: suspend
+//!        '-- a message arrives --'
 //! ```
 //!
-//! So a consumer that wants little hears little, and never of a message that it does not want.
+//! A consumer with a selective filter therefore gets few responses, and never a message that does not match.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,19 +22,19 @@ use crate::store::{GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest, ReadR
 use super::budget::FilterBudget;
 use crate::broker::error::Error;
 
-/// Messages that one pull passes over at most before its consumer is told.
+/// The maximum number of messages that a pull skips before the consumer is sent the next offset.
 pub const SKIPPED_MESSAGES_MAX: i64 = 10_000;
 
-/// One read looks at so many of them at most, then others have their turn.
+/// The maximum number of messages that one read examines before other tasks get to run.
 const READ_MESSAGES_MAX: i64 = 1_000;
 
-/// Bytes that a read collects before it is enough, as in Java's `maxTransferBytesOnMessageInMemory`.
+/// A read ends once it has collected this many bytes (Java: `maxTransferBytesOnMessageInMemory`).
 const READ_BYTES_TARGET: usize = 256 * 1024;
 
-/// A pull that is not held looks for so long at most: clients give up after 30 s.
+/// The maximum search time of a pull without long polling. Clients time out after 30 s.
 pub const UNSUSPENDED_SEARCH_MILLIS: i64 = 5_000;
 
-/// Bytes of the expressions that are kept; when there are more, those in use are read again.
+/// The maximum total size of cached expressions. Beyond it the cache is cleared, and those in use are parsed again.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// Parsing one byte of an expression costs as much as hashing this many for a cache lookup.
@@ -42,10 +43,10 @@ const PARSE_COST: usize = 16;
 /// The work on expressions after which a turn of the broker ends: that of parsing 32 KiB.
 const TURN_COST_MAX: usize = PARSE_COST * (32 << 10);
 
-/// Characters of an expression in the log.
+/// The maximum number of characters of an expression shown in a log line.
 const LOGGED_CHARS_MAX: usize = 200;
 
-/// What a pull looks for, and how far it may still go.
+/// A pull's filter and the remaining limits of its search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlSearch {
     filter: Arc<Filter>,
@@ -54,25 +55,26 @@ pub struct SqlSearch {
 }
 
 impl SqlSearch {
-    /// A search that has not begun.
+    /// Creates a search that has not skipped any messages.
     #[must_use]
     pub fn new(filter: Arc<Filter>, deadline: Moment) -> SqlSearch {
         SqlSearch { filter, messages_left: SKIPPED_MESSAGES_MAX, deadline }
     }
 
-    /// Passes over messages; whether it may go on behind them.
+    /// Counts skipped messages and returns whether the search may continue.
     pub fn skip(&mut self, now: Moment, messages: i64) -> bool {
         self.messages_left -= messages;
         self.messages_left > 0 && now < self.deadline
     }
 
-    /// Whether it has passed over any.
+    /// Returns whether any message has been skipped.
     #[must_use]
     pub fn has_skipped(&self) -> bool {
         self.messages_left < SKIPPED_MESSAGES_MAX
     }
 
-    /// Reads up to `wanted` matching messages from `start`. Without patience this may end early, with what was found by then.
+    /// Reads up to `max_matches` matching messages from `start`. A cache-only read may end early with the matches so
+    /// far.
     pub(in crate::broker) fn read(
         &self,
         view: &View,
@@ -104,7 +106,7 @@ impl SqlSearch {
             };
             let next = self.filter_batch(&batch, from, &mut budget, &mut records, &mut lengths)?;
             let read = ReadResult { next, ..batch.read };
-            // With less than half of the room left, a read would be for few messages.
+            // Stop at half of `max_matches`, because further reads would each fetch only a few messages.
             let is_enough = lengths.len() * 2 >= max_matches || records.len() >= READ_BYTES_TARGET;
             if is_enough || budget.is_spent() || read.next - start >= messages_max {
                 return Ok(filtered_batch(read, records, lengths));
@@ -113,7 +115,7 @@ impl SqlSearch {
         }
     }
 
-    /// Keeps the wanted records of a batch that was read at `from`, while the budget lasts. Returns the next offset.
+    /// Collects the matching records of a batch read at `from` until the budget is spent. Returns the next offset.
     fn filter_batch(
         &self,
         batch: &ReadBatch,
@@ -132,7 +134,7 @@ impl SqlSearch {
                 lengths.push(*length);
             }
             if budget.is_spent() {
-                // No checksum covers the offset in the record, so it must not lead out of the batch.
+                // No checksum covers the record's queue offset, so it is clamped to the batch's range.
                 return Ok((view.queue_offset + 1).max(from + examined).min(batch.read.next));
             }
         }
@@ -140,7 +142,7 @@ impl SqlSearch {
     }
 }
 
-/// Whether a read has seen messages, wanted or not, and says what comes behind them.
+/// Returns whether a read moved past at least one message, matching or not.
 fn has_advanced(read: &ReadResult, from: QueueOffset) -> bool {
     let is_inside =
         matches!(read.status, GetStatus::Found | GetStatus::NoMatchedMessage | GetStatus::MessageWasRemoving);
@@ -152,7 +154,7 @@ fn filtered_batch(last: ReadResult, records: Vec<u8>, lengths: Vec<usize>) -> Re
     ReadBatch { read: ReadResult { status, bytes: records.len(), ..last }, records: records.into(), lengths }
 }
 
-/// The expressions of subscriptions, each read once.
+/// A cache of parsed SQL92 expressions.
 #[derive(Debug, Default)]
 pub struct FilterCache {
     by_expression: HashMap<String, Arc<Filter>>,
@@ -162,10 +164,10 @@ pub struct FilterCache {
 }
 
 impl FilterCache {
-    /// The filter of a subscription; none for tags. `is_enabled` is `enablePropertyFilter`.
+    /// Returns the filter of a subscription, or `None` for a tag expression. `is_enabled` is `enablePropertyFilter`.
     ///
     /// # Errors
-    /// When it is another kind of expression, is switched off, or cannot be read.
+    /// Fails if the expression type is unknown or disabled, or the expression cannot be parsed.
     pub fn find(&mut self, is_enabled: bool, kind: &str, expression: &str) -> Result<Option<Arc<Filter>>, Error> {
         let unsupported = |reason| Err(Error::FilterUnsupported { kind: kind.to_owned(), reason });
         self.turn_cost += expression.len();
@@ -176,7 +178,7 @@ impl FilterCache {
                 filter.map(Some).map_err(|error| Error::SubscriptionIllegal { reason: error.to_string() })
             }
             "SQL92" => unsupported("its enablePropertyFilter is false"),
-            _ => unsupported("there are TAG and SQL92"),
+            _ => unsupported("the supported types are TAG and SQL92"),
         }
     }
 
@@ -202,7 +204,8 @@ impl FilterCache {
             tracing::warn!(
                 expression,
                 characters,
-                "of a consumer's SQL92 expression only so many characters count, as in Java"
+                "only the leading characters of a consumer's SQL92 expression are evaluated and the rest is \
+                 ignored, as in Java"
             );
         }
         if self.bytes + expression.len() > CACHE_BYTES_MAX {

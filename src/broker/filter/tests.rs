@@ -15,7 +15,7 @@ const BACKLOG: usize = 200;
 /// No read may evaluate more comparisons than this.
 const READ_COMPARISONS_MAX: usize = 25_000;
 
-/// Matches the shops from `first` on. About 48 KB.
+/// Builds an expression of about 48 KB that matches `TERMS` shops, starting at `first`.
 fn shops_expression(first: usize) -> String {
     (first..first + TERMS).map(|shop| format!("shop='s{shop:04}'")).collect::<Vec<_>>().join(" OR ")
 }
@@ -119,7 +119,7 @@ fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
     const REQUESTS: usize = 8;
     for code in [PULL_MESSAGE, POP_MESSAGE] {
         let mut bench = broker();
-        // An invalid expression is never cached, and is answered in the turn that parses it.
+        // An invalid expression is never cached, and is rejected in the turn that parses it.
         let invalid: Vec<_> =
             (0..REQUESTS).map(|first| consume_request(code, 0, &(shops_expression(first) + " OR"))).collect();
         bench.send_together(&invalid, true);

@@ -1,32 +1,34 @@
-//! Who is alive in a broker's group (Java: `BrokerMemberGroup`), and whether the broker itself takes part yet.
+//! The live members of a broker's group (Java: `BrokerMemberGroup`), and the broker's own online status.
 
 use std::collections::BTreeMap;
 
 use crate::protocol::ids::BrokerId;
 use crate::protocol::raft::MemberId;
 
-/// The members that the NameServers know, the broker itself included when it is registered: id and `ip:port` for requests.
+/// The members that the NameServers report, as broker id and request address (`ip:port`). Includes this broker if it is
+/// registered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members(pub BTreeMap<BrokerId, String>);
 
-/// Whether a broker takes part in its group (Java: `isIsolated`).
+/// The online status of a broker in its group (Java: `isIsolated`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// It is not registered and serves no client: it makes sure first that it has what the others have.
+    /// The broker is not registered and serves no clients, because it must first catch up with the other members.
     PreOnline {
-        /// What it waits for, for /readyz and the log.
+        /// A description of what the broker waits for, shown by `/readyz` and in log lines.
         waits_for: String,
     },
-    /// It is registered and serves.
+    /// The broker is registered and serves clients.
     Online,
-    /// It serves what it has, and is no copy of its master, or has a slave that is none.
+    /// The broker serves the data that it has, but its log has diverged from that of its master or of one of its
+    /// slaves.
     Diverged {
-        /// What both have, and what settles it.
+        /// A description of how the logs differ and how to resolve it.
         reason: String,
     },
 }
 
-/// The id of a member that does not lead (Java: `DLedgerRoleChangeHandler`).
+/// Returns the broker id of a DLedger member while it is a follower (Java: `DLedgerRoleChangeHandler`).
 #[must_use]
 pub fn follower_id(member: MemberId) -> BrokerId {
     BrokerId(i64::from(member.0) + 1)

@@ -31,33 +31,33 @@ use controller_mode::Replica;
 use replication::catch_up::CatchUp;
 use replication::queue_ends::QueueEndsFetcher;
 
-/// A broker among those of its name.
+/// The high availability state of a broker: its role among the brokers of the same name, and its replication.
 #[derive(Debug)]
 pub struct Leadership {
-    /// Whether it takes part, as the configuration decides it.
+    /// The pre-online and acting master state of a broker whose role comes from its configuration.
     pub(super) group: GroupState,
-    /// The log among its copies; with a member when a DLedger group decides who leads.
+    /// The replication state of the commit log. In DLedger mode it includes the Raft member.
     pub(super) log: ReplicatedLog,
-    /// Its part under a Controller.
+    /// The replica state in Controller mode.
     pub(super) replica: Option<Box<Replica>>,
-    /// What the others of this broker's name are doing.
+    /// The replication links to the other brokers of this name.
     pub(super) links: ReplicationLinks,
-    /// Whether a copy has all there is to copy.
+    /// Tracks whether this replica has caught up with its master.
     pub(super) catch_up: CatchUp,
-    /// What other brokers of this name may have that this master lacks.
+    /// Detects other brokers of this name that may have messages that this master lacks.
     pub(super) divergence: DivergenceDetector,
-    /// Where queues end whose messages a copy does not have.
+    /// Fetches the max offsets of queues whose messages expired before this replica could receive them.
     pub(super) queue_ends: QueueEndsFetcher,
-    /// When the next record of consumer offsets may be written by the leader of a DLedger group.
+    /// When the leader of a DLedger group may append the next consumer offset record.
     pub(super) next_offsets_record_at: Moment,
-    /// A member whose broker is to stop.
+    /// Set while a DLedger member is shutting down.
     pub(super) leaving: Option<PendingShutdown>,
-    /// The end of the log at the start.
+    /// The end of the commit log at startup.
     pub(super) initial_end: PhysicalOffset,
 }
 
 impl Leadership {
-    /// Up to where so many of the followers that count hold the log.
+    /// Returns the offset up to which at least `followers` eligible followers have the log.
     pub(super) fn replicated_offset(&self, followers: usize) -> PhysicalOffset {
         let offset = match &self.replica {
             Some(replica) => replica.offset_replicated_to(followers),

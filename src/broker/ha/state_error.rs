@@ -4,23 +4,24 @@ use std::path::PathBuf;
 
 use crate::raft::HardStateFileError;
 
-/// Why a member does not know what it has promised.
+/// The reason why a broker cannot load or save its election state.
 #[derive(Debug, thiserror::Error)]
 pub enum StateFileError {
     /// The file cannot be read or written.
     #[error("{}: {reason}", path.display())]
     Io {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The error.
+        /// The text of the error.
         reason: String,
     },
-    /// The file is damaged.
-    #[error("{}: {reason}; without it this member could vote twice in a term: take it out of the group, empty its store, and add it again", path.display())]
+    /// The file is corrupt.
+    #[error("{}: {reason}; without it this member could vote twice in a term: take it out of the group, empty its \
+         store, and add it again", path.display())]
     Corrupt {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong.
+        /// The reason why the content is invalid.
         reason: HardStateFileError,
     },
 }

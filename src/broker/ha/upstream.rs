@@ -1,21 +1,21 @@
-//! Where a slave finds its master.
+//! The addresses at which a slave reaches its master.
 
 use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
-/// Addresses of the master of a broker's name, as far as known; both stay when the master goes.
+/// The last known addresses of a slave's master. Both addresses are kept when the master goes down.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upstream {
-    /// `ip:port` for requests.
+    /// The request address, as `ip:port`.
     pub address: Option<String>,
-    /// `ip:port` for the log.
+    /// The HA address for commit log replication, as `ip:port`.
     pub ha_address: Option<String>,
-    /// The way to the master's log within the process, when it is a broker of this process.
+    /// The in-process link to the master's log, if the master runs in the same process.
     pub local_link: Option<LocalLink>,
 }
 
 impl Upstream {
-    /// Where the log comes from.
+    /// Returns the endpoint from which the commit log is replicated.
     #[must_use]
     pub fn leader(&self) -> LeaderEndpoint {
         LeaderEndpoint { address: self.ha_address.clone(), local_link: self.local_link.clone(), term: None }

@@ -21,13 +21,13 @@ use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::pop::{Handle, ORDERED_REVIVE_QUEUE};
 use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
 
-/// Which handles from before a restart or a failover still count. Their leases are gone, so an ack counts only if
-/// nothing can have ended its delivery.
+/// Decides which receipt handles from before a restart or failover are still valid. Their leases are lost, so an ack is
+/// accepted only if nothing can have ended its delivery.
 #[derive(Debug, Default)]
 pub(super) struct InheritedHandles {
-    /// Those with an earlier pop time are inherited; none counts without it.
+    /// Handles with an earlier pop time are inherited. If this is `None`, no handle counts as inherited.
     before: Option<Millis>,
-    /// Groups whose offsets were moved since.
+    /// Groups whose offsets were reset after the restart or failover.
     reset_groups: BTreeSet<Arc<str>>,
 }
 
@@ -49,7 +49,7 @@ impl InheritedHandles {
     }
 }
 
-/// What a handle names.
+/// The delivery that a receipt handle identifies.
 #[derive(Clone, Debug)]
 struct Delivery {
     pair: TopicGroup,
@@ -73,8 +73,8 @@ impl Delivery {
     }
 }
 
-/// An ack with an inherited handle. It waits for the store time of its message: one that is younger than the handle
-/// belongs to a lite topic that was made again.
+/// An ack with an inherited handle, waiting for the store time of its message to be read. A message that is newer than
+/// the handle belongs to a recreated lite topic.
 #[derive(Clone, Debug)]
 pub(super) struct InheritedAck {
     to: RequestId,
@@ -99,7 +99,8 @@ fn stale_handle_error() -> Error {
 }
 
 impl Lite {
-    /// An ack that comes twice or too late is no error, as in Java. Returns `None` if the response follows a read.
+    /// Handles an ack. As in Java, a duplicate or late ack is not an error. Returns `None` if the response is deferred
+    /// until a store read completes.
     pub(super) fn acknowledge(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -129,7 +130,8 @@ impl Lite {
         Ok(None)
     }
 
-    /// Only the ack of the next message in order can count: there is no lease that could remember the others.
+    /// Completes an ack with an inherited handle. Only the ack of the message at the consumer offset is accepted,
+    /// because no lease exists to record out-of-order acks.
     pub(super) fn acknowledge_inherited(
         &mut self,
         context: &mut LiteContext<'_>,

@@ -1,4 +1,5 @@
-//! What mqadmin asks about lite topics, 200074 to 200079 (Java: `LiteManagerProcessor`, whose names the bodies have).
+//! mqadmin queries about lite topics, request codes 200074 to 200079. The response bodies use the field names of Java's
+//! `LiteManagerProcessor`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,10 +22,10 @@ use crate::protocol::ids::QueueOffset;
 use crate::protocol::lite;
 use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
 
-/// Names in one list of an answer.
+/// The maximum number of names in one list of a response.
 const LISTED_MAX: usize = 10_000;
 
-/// An answer that still lacks what must be read.
+/// A partial response that a store read has to complete.
 #[derive(Debug)]
 struct AdminQueryScan {
     to: RequestId,
@@ -34,16 +35,16 @@ struct AdminQueryScan {
 
 #[derive(Debug)]
 enum PendingLookup {
-    /// The ends of a queue.
+    /// The min and max offsets of a queue.
     OffsetRange(Arc<str>),
-    /// How far a group is behind in one queue, from its offset.
+    /// The lag of a group in one queue, given its consumer offset.
     QueueLag(Arc<str>, QueueOffset),
-    /// The same in all, and so many of the worst.
+    /// The lag of a group in all queues, given its consumer offsets, and how many of the most lagging queues to list.
     GroupLag(Vec<(Arc<str>, QueueOffset)>, usize),
 }
 
 impl Lite {
-    /// Returns `None` if the response follows a read.
+    /// Handles an admin query. Returns `None` if the response is deferred until a store read completes.
     pub(super) fn handle_admin_query(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -178,7 +179,8 @@ impl Scan for AdminQueryScan {
                 let last = time(queue, range.max + -1)?.max(0);
                 body["topicOffset"] =
                     json!({ "minOffset": range.min.0, "maxOffset": range.max.0, "lastUpdateTimestamp": last });
-                // Java asks the route; here it says that the messages have come to this broker.
+                // Java derives this flag from the route. Here it means that this broker has received messages for the
+                // lite topic.
                 body["shardingToBroker"] = (range.max.0 > 0).into();
             }
             PendingLookup::QueueLag(queue, offset) => {
@@ -208,7 +210,8 @@ impl Scan for AdminQueryScan {
     }
 }
 
-/// Each lag is since when, how many messages, and in which lite topic.
+/// Adds lag totals and top-k lists to `body`. Each lag is (store time of the oldest unconsumed message, message count,
+/// lite topic name).
 fn add_lags(body: &mut Value, mut lags: Vec<(i64, i64, &str)>, top_k: usize) {
     let entry = |(since, count, name): &(i64, i64, &str)| json!({ "liteTopic": name, "lagCount": count, "earliestUnconsumedTimestamp": since });
     body["totalLagCount"] = lags.iter().map(|(_, count, _)| count).sum::<i64>().into();

@@ -1,4 +1,4 @@
-//! What the attributes of topics and groups say about lite topics, and the queue to which a message goes.
+//! Topic and group attributes that configure lite topics, and the choice of a message's lite queue.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub(super) fn is_parent(topic: &TopicConfig) -> bool {
     topic.attributes.get("message.type").is_some_and(|kind| kind == "LITE")
 }
 
-/// How long its lite topics outlive their last message; for ever unless it is positive.
+/// Returns how many minutes the topic's lite topics are kept after their last message. Zero or less means forever.
 pub(super) fn expiration_minutes(topic: &TopicConfig) -> i64 {
     topic.attributes.get("lite.topic.expiration").and_then(|minutes| minutes.parse().ok()).unwrap_or(-1)
 }
@@ -23,7 +23,7 @@ pub(super) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
     group.attributes.get("lite.bind.topic").map(String::as_str)
 }
 
-/// A topic that has lite topics.
+/// Looks up a topic, and fails unless it is a parent of lite topics.
 pub(super) fn parent_topic<'c>(
     catalogue: &'c Catalogue,
     topic: &str,
@@ -55,23 +55,24 @@ impl<'c> LiteGroup<'c> {
         self.config.attributes.get(attribute).is_some_and(|actual| actual.eq_ignore_ascii_case(value))
     }
 
-    /// A lite topic has one subscriber at a time.
+    /// Returns whether the group allows only one subscriber per lite topic at a time.
     pub(super) fn is_exclusive(&self) -> bool {
         self.has_attribute_value("lite.sub.model", "Exclusive")
     }
 
-    /// The next subscriber after one has left begins with the first message.
+    /// Returns whether unsubscribing resets the group's offset, so that the next subscriber starts at the first
+    /// message.
     pub(super) fn resets_offset_on_unsubscribe(&self) -> bool {
         self.has_attribute_value("lite.sub.reset.offset.unsubscribe", "true")
     }
 
-    /// Its clients get all lite topics without naming them.
+    /// Returns whether the group's clients receive all lite topics without subscribing to them by name.
     pub(super) fn is_wildcard(&self) -> bool {
         self.config.attributes.contains_key("lite.sub.wildcard")
     }
 }
 
-/// The queue of a lite topic that a client has named.
+/// Validates a lite topic name from a client and returns the name of its queue.
 pub(super) fn queue(parent: &str, name: &str) -> Result<Arc<str>, Error> {
     let queue = lite::queue_name(parent, name);
     let reason = "a lite topic has none of $ , @ / \\ in its name, and at most 248 bytes together with its topic";
@@ -79,7 +80,8 @@ pub(super) fn queue(parent: &str, name: &str) -> Result<Arc<str>, Error> {
     Ok(queue.into())
 }
 
-/// Names the queue of its lite topic in the properties of a message for `topic`; the store does the rest.
+/// If a message for `topic` belongs to a lite topic, records that lite topic's queue in its properties. The store then
+/// dispatches the message to the queue.
 pub(in crate::broker) fn set_dispatch_queue(
     turn: &Turn,
     topic: &TopicConfig,

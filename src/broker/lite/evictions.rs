@@ -1,8 +1,9 @@
-//! Clients of exclusive groups that have lost a lite topic to another client.
+//! Evictions: clients of exclusive groups that have lost a lite topic to another client.
 //!
-//! Such a client may have missed the notification, and then goes on naming the lite topic in the list that it repeats.
-//! The eviction lasts until the client drops the name or subscribes to it anew. Each change is a line in the journal,
-//! `[is evicted, group, client, queue]` in JSON, so that it outlasts a restart or a failover.
+//! An evicted client may miss the notification and keep the lite topic in the subscription list that it sends
+//! periodically. The eviction lasts until the client drops the name or explicitly subscribes again. Each change is
+//! written to the journal as a JSON line, `[is evicted, group, client, queue]`, so that it survives a restart or
+//! failover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +11,11 @@ use std::sync::Arc;
 use super::subscriptions::LiteConsumer;
 use crate::protocol::ids::QueueId;
 
-/// The queue of the journal that holds these lines.
+/// The journal queue that holds eviction records.
 pub(super) const LITE_EVICTIONS: QueueId = QueueId(1);
 
-/// Evictions that are remembered. Beyond that the oldest go: most are of clients that no longer run.
+/// The maximum number of remembered evictions. Beyond it the oldest are dropped, since most belong to clients that no
+/// longer run.
 const EVICTIONS_MAX: usize = 100_000;
 
 type EvictionKey = (LiteConsumer, Arc<str>);
@@ -22,7 +24,7 @@ type EvictionKey = (LiteConsumer, Arc<str>);
 pub(super) struct Evictions {
     sequences: BTreeMap<EvictionKey, u64>,
     by_age: BTreeMap<u64, EvictionKey>,
-    /// Lines that are not in the journal yet.
+    /// Changes that have not been written to the journal yet, one line each.
     pending_lines: Vec<String>,
 }
 
@@ -41,7 +43,7 @@ impl Evictions {
         }
     }
 
-    /// Ends the evictions of a client, except from the queues that it `still_names`.
+    /// Ends a client's evictions, except from the queues for which `is_still_listed` returns true.
     pub(super) fn clear_client(&mut self, consumer: &LiteConsumer, is_still_listed: impl Fn(&Arc<str>) -> bool) {
         let keys = self.sequences.range((consumer.clone(), Arc::default())..).map(|(key, _)| key);
         let ended: Vec<EvictionKey> =
@@ -58,7 +60,7 @@ impl Evictions {
         std::mem::take(&mut self.pending_lines)
     }
 
-    /// Applies the body of a record.
+    /// Applies the changes in the body of a journal record.
     pub(super) fn replay(&mut self, body: &[u8]) {
         let lines = body.split(|byte| *byte == b'\n');
         let changes = lines.filter_map(|line| serde_json::from_slice::<(bool, String, String, String)>(line).ok());

@@ -1,7 +1,8 @@
-//! Lite topics that nobody sends to expire, consumed or not (Java: `LiteLifecycleManager`).
+//! Expiry of lite topics that no longer receive messages, whether or not they were consumed (Java:
+//! `LiteLifecycleManager`).
 //!
-//! Only the leader decides, and it deletes nothing itself: it writes the decision to the journal, from which every
-//! replica carries it out (`store/consume_queue/lite_deletions.rs`).
+//! Only the leader decides on expiry, and it does not delete directly. It writes the decision to the journal, and every
+//! replica applies it from there (`store/consume_queue/lite_deletions.rs`).
 
 use std::sync::Arc;
 
@@ -12,19 +13,19 @@ use crate::broker::engine::scan::Scan;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, ReadError, ReadMode, View};
 
-/// Queues that one sweep deletes.
+/// The maximum number of queues that one sweep deletes.
 const EXPIRED_MAX: usize = 1_000;
-/// The longest pause after a sweep that has found so many.
+/// The longest pause before the next sweep after a sweep has reached `EXPIRED_MAX`.
 const BACKLOG_PAUSE_MILLIS: i64 = 10_000;
 
-/// When the leader looks at the age of its lite topics.
+/// The schedule of the leader's sweeps for expired lite topics.
 #[derive(Debug, Default)]
 pub(super) struct SweepSchedule {
     next: Moment,
     is_running: bool,
 }
 
-/// A queue that was found to be old.
+/// A queue that a sweep found to be expired.
 #[derive(Debug)]
 pub(super) struct ExpiredQueue {
     queue: Arc<str>,
@@ -35,13 +36,13 @@ pub(super) struct ExpiredQueue {
 #[derive(Debug)]
 struct ExpirySweep {
     term: u64,
-    /// Parent topics, and before when the last message of a lite topic of theirs is too old.
+    /// Parent topics, each with a cutoff: a lite topic expires if its last message was stored before that time.
     parents: Vec<(Arc<str>, Millis)>,
 }
 
 impl Scan for ExpirySweep {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
-        // Too long for a thread that serves sockets.
+        // A sweep takes too long to run on a network thread.
         if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
@@ -72,7 +73,7 @@ impl Lite {
         if started_recently || now.steady < self.sweeps.next || self.sweeps.is_running || context.turn.is_slave() {
             return;
         }
-        // Behind a deletion that is not dispatched yet, a name may already stand for another queue.
+        // While a deletion is not dispatched yet, a queue name may already refer to a recreated queue.
         if !self.journal.has_dispatched_inherited(view) || journal::is_pending(view, LITE_DELETIONS) {
             return;
         }
@@ -88,8 +89,8 @@ impl Lite {
         }
     }
 
-    /// Records the expiry of those that have got no message since. Subscriptions stay, for the next message makes the
-    /// queue again.
+    /// Journals the expiry of the queues that have received no message since the sweep. Subscriptions are kept, because
+    /// the next message recreates the queue.
     pub(super) fn expire(&mut self, context: &mut LiteContext<'_>, mut expired: Vec<ExpiredQueue>) {
         let turn = context.turn;
         self.sweeps.is_running = false;

@@ -1,4 +1,5 @@
-//! The messages of a queue that a group has got and not acknowledged (Java: `MemoryConsumerOrderInfoManager`).
+//! In-flight messages of lite topics: those delivered to a group and not yet acknowledged (Java:
+//! `MemoryConsumerOrderInfoManager`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use crate::protocol::ids::{Millis, Moment, QueueOffset};
 /// How far pop times may run ahead of the wall clock to stay distinct.
 const CLOCK_LEAD_MILLIS_MAX: i64 = 1_000;
 
-/// Gives out the pop times of handles. A handle says nothing else about its delivery, so two deliveries of one offset
-/// must get different times, even within one millisecond.
+/// Issues the pop times of receipt handles. The pop time is all that identifies a handle's delivery, so two deliveries
+/// of one offset must get different times, even within one millisecond.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PopClock {
     time: Millis,
@@ -27,7 +28,7 @@ impl PopClock {
         self.time
     }
 
-    /// The time for a handle that follows the `newest` one of its delivery.
+    /// Returns the pop time for a handle that replaces the `newest` handle of the same delivery.
     pub(super) fn next_after(&mut self, newest: Millis, now: Millis) -> Millis {
         if self.time == newest {
             self.tick();
@@ -35,7 +36,7 @@ impl PopClock {
         self.read(now).max(newest)
     }
 
-    /// A delivery is over: later handles differ from all that were given out.
+    /// Advances the clock when a delivery ends, so that later handles differ from all earlier ones.
     pub(super) fn tick(&mut self) {
         if std::mem::take(&mut self.is_in_use) {
             self.time = self.time.plus(1);
@@ -43,49 +44,49 @@ impl PopClock {
     }
 }
 
-/// One message that is out.
+/// A message that was delivered and is not acknowledged yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlightMessage {
     pub(super) offset: QueueOffset,
-    /// How often it was handed out, without the times that do not count.
+    /// The number of deliveries, excluding suspended ones.
     pub(super) deliveries: u32,
     pub(super) visible_at: Moment,
-    /// The times in the first and in the newest handle of this delivery.
+    /// The pop time in the first handle of this delivery. `last_pop_time` is the one in the newest handle.
     pub(super) first_pop_time: Millis,
     pub(super) last_pop_time: Millis,
 }
 
 impl InFlightMessage {
-    /// Whether a handle names this delivery.
+    /// Returns whether a handle with this offset and pop time refers to this delivery.
     pub(super) fn matches_handle(&self, offset: QueueOffset, pop_time: Millis) -> bool {
         self.offset == offset && (self.first_pop_time..=self.last_pop_time).contains(&pop_time)
     }
 }
 
-/// Messages that were handed out together.
+/// A batch of messages from one queue that were delivered to a group together.
 #[derive(Debug)]
 pub(super) struct QueueLease {
-    /// Those without an acknowledgement, in order.
+    /// The unacknowledged messages, in offset order.
     pub(super) unacked: Vec<InFlightMessage>,
-    /// Behind the last of all.
+    /// The offset after the last message of the batch.
     pub(super) end: QueueOffset,
-    /// The poll that got them, and its client.
+    /// The poll that received the batch. `client` is the client that sent the poll.
     pub(super) poll: RequestId,
     pub(super) client: Arc<str>,
 }
 
 impl QueueLease {
-    /// Until then the group gets nothing of the queue.
+    /// Returns when the lease expires. Until then the group receives nothing else from the queue.
     pub(super) fn expires_at(&self) -> Option<Moment> {
         self.unacked.iter().map(|message| message.visible_at).max()
     }
 
-    /// Where the group goes on.
+    /// Returns the offset from which the group resumes.
     pub(super) fn consumer_offset(&self) -> QueueOffset {
         self.unacked.first().map_or(self.end, |message| message.offset)
     }
 
-    /// The messages come again at that time, and this delivery does not count.
+    /// Schedules redelivery at `visible_at` without counting the current delivery as an attempt.
     pub(super) fn suspend(&mut self, visible_at: Moment) {
         for message in &mut self.unacked {
             (message.deliveries, message.visible_at) = (message.deliveries.saturating_sub(1), visible_at);
@@ -95,7 +96,7 @@ impl QueueLease {
 
 #[derive(Default)]
 pub(super) struct Leases {
-    /// Also those that are over: they know how often their messages came.
+    /// All leases. Expired ones are kept because they hold the delivery counts of their messages.
     all: BTreeMap<TopicGroup, QueueLease>,
     by_expiry: BTreeSet<(Moment, TopicGroup)>,
     pub(super) clock: PopClock,
@@ -114,7 +115,7 @@ impl Leases {
         self.get(pair).and_then(QueueLease::expires_at).is_some_and(|until| now < until)
     }
 
-    /// One that holds nothing is not kept.
+    /// Stores a lease, unless all its messages are acknowledged.
     pub(super) fn insert(&mut self, pair: &TopicGroup, lease: QueueLease) {
         if let Some(until) = lease.expires_at() {
             self.by_expiry.insert((until, pair.clone()));
@@ -128,7 +129,7 @@ impl Leases {
         Some(lease)
     }
 
-    /// Ends a lease, so that no handle given out so far counts for its queue.
+    /// Ends a lease, which invalidates all handles issued so far for its queue and group.
     pub(super) fn revoke(&mut self, pair: &TopicGroup) {
         self.remove(pair);
         self.clock.tick();
@@ -151,7 +152,7 @@ impl Leases {
         self.by_expiry.first().map(|(until, _)| *until)
     }
 
-    /// One whose time has run out, once.
+    /// Returns the queue and group of an expired lease. Each expiry is reported once.
     pub(super) fn pop_expired(&mut self, now: Moment) -> Option<TopicGroup> {
         self.next_deadline().filter(|until| *until <= now)?;
         self.clock.tick();

@@ -1,14 +1,14 @@
-//! Decisions about lite topics that the next leader must know, as records of [`LITE_JOURNAL`].
+//! The lite topic journal: decisions that the next leader must know, stored as records of [`LITE_JOURNAL`].
 //!
 //! ```text
-//! queue 0  deletions  every replica's store removes the queues; whoever serves consumers removes their offsets
+//! queue 0  deletions  every replica's store removes the queues; the serving broker removes their offsets
 //! queue 1  evictions  read once by a broker that begins to serve (evictions.rs)
 //! ```
 //!
-//! Consumer offsets are saved and copied separately from the log, so a table can still hold the offset of a lite topic
-//! that was deleted and has begun again at 0. That offset would skip the new messages. The table therefore also holds
-//! how many deletion records it reflects, as the offset of [`LITE_JOURNAL_GROUP`]. Nothing is handed out
-//! until the remaining records are replayed.
+//! Consumer offsets are saved and replicated separately from the commit log, so the offset table can still hold the
+//! offset of a lite topic that was deleted and has restarted at 0. That offset would skip the new messages. The table
+//! therefore also stores how many deletion records it reflects, as the offset of [`LITE_JOURNAL_GROUP`]. No message is
+//! delivered until the remaining records are replayed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,9 +31,9 @@ use crate::store::{
     Append, LITE_DELETIONS, LITE_QUEUE, LiteDeletion, NewMessage, ReadError, ReadMode, ScanLimit, View,
 };
 
-/// The longest body of a record.
+/// The maximum body size of a journal record.
 const RECORD_BYTES_MAX: usize = 32 << 10;
-/// What one read takes of the journal.
+/// The limits of one journal read.
 const READ_LIMIT: ScanLimit = ScanLimit { messages: 256, bytes: 256 << 10 };
 /// A broker that begins to serve reads this many of the newest eviction records.
 const EVICTION_RECORDS_MAX: i64 = 10_000;
@@ -54,9 +54,9 @@ enum ReplayState {
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     replay: ReplayState,
-    /// The end of the log when it began.
+    /// The end of the commit log when this broker began to serve.
     inherited_end: PhysicalOffset,
-    /// The next deletion record; none before the first read has ended.
+    /// The offset of the next deletion record, or `None` until the first read completes.
     next: Option<QueueOffset>,
 }
 
@@ -65,12 +65,12 @@ impl Journal {
         Journal { replay: ReplayState::Due(now), inherited_end: view.log_range().1, next: None }
     }
 
-    /// Whether offsets and evictions reflect all that is dispatched.
+    /// Returns whether offsets and evictions reflect all dispatched journal records.
     pub(super) fn is_replayed(&self) -> bool {
         self.replay == ReplayState::Done
     }
 
-    /// Whether everything that earlier leaders wrote is dispatched.
+    /// Returns whether everything that earlier leaders wrote is dispatched.
     pub(super) fn has_dispatched_inherited(&self, view: &View) -> bool {
         view.dispatched() >= self.inherited_end
     }
@@ -79,7 +79,7 @@ impl Journal {
         if let ReplayState::Due(at) = self.replay { Some(at) } else { None }
     }
 
-    /// A record was dispatched.
+    /// Schedules a replay, if one is needed, after a journal record was dispatched.
     pub(super) fn on_arrival(&mut self, queue: QueueId, now: Moment) {
         if self.replay == ReplayState::Waiting || self.replay == ReplayState::Done && queue == LITE_DELETIONS {
             self.replay = ReplayState::Due(now);
@@ -87,12 +87,12 @@ impl Journal {
     }
 }
 
-/// Whether a queue of the journal has records that are written and not dispatched yet.
+/// Returns whether a journal queue has records that are written but not dispatched yet.
 pub(super) fn is_pending(view: &View, queue: QueueId) -> bool {
     view.next_queue_offset(LITE_JOURNAL, queue) > view.queue_range(LITE_JOURNAL, queue).max
 }
 
-/// Appends lines to a queue of the journal. A slave that acts for its master cannot write.
+/// Appends lines to a journal queue. Does nothing on a slave, which cannot write even as acting master.
 pub(super) fn write(context: &mut LiteContext<'_>, queue: QueueId, lines: impl IntoIterator<Item = String>) {
     let turn = context.turn;
     if turn.is_slave() {
@@ -120,7 +120,7 @@ struct JournalScan {
     with_evictions: bool,
 }
 
-/// What some records say.
+/// The deletions and evictions found by one journal read.
 #[derive(Debug, Default)]
 pub(super) struct ReplayBatch {
     next: QueueOffset,
@@ -154,7 +154,7 @@ impl Scan for JournalScan {
     }
 }
 
-/// Visits some records from an offset on, except damaged ones. Returns where to go on.
+/// Visits one batch of records starting at `from`, skipping corrupt ones. Returns the next offset to read.
 fn read_records(
     view: &View,
     queue: QueueId,
@@ -169,7 +169,8 @@ fn read_records(
     Ok(run.next)
 }
 
-/// Whether a queue still has a message from before the record that was to delete it.
+/// Returns whether a queue still has a message from before its deletion record, which means that the deletion did not
+/// take effect.
 fn survived_deletion(view: &View, queue: &str, record: PhysicalOffset) -> Result<bool, ReadError> {
     let first = view.queue_unit(queue, LITE_QUEUE, view.queue_range(queue, LITE_QUEUE).min, ReadMode::Blocking)?;
     Ok(first.is_some_and(|unit| unit.physical < record))
@@ -207,7 +208,8 @@ impl Lite {
         let from = journal.next.unwrap_or_else(|| context.offsets.lite_deletions());
         let with_evictions = journal.next.is_none() && view.queue_range(LITE_JOURNAL, LITE_EVICTIONS).max.0 > 0;
         if from > end {
-            // The offsets have outlived the end of the log, and these numbers will be given to other records.
+            // The saved offset is beyond the end of the journal, whose tail was lost. Move it back, because new records
+            // will reuse those queue offsets.
             context.offsets.commit(context.turn.time.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, end);
         }
         if from < end || with_evictions {
@@ -222,7 +224,7 @@ impl Lite {
         }
     }
 
-    /// A read has ended.
+    /// Applies the result of a journal read, or schedules a retry if the read failed.
     pub(super) fn on_replay_batch(&mut self, context: &mut LiteContext<'_>, batch: Result<ReplayBatch, String>) {
         let now = context.turn.time;
         let ReplayBatch { next, queues, parents, evictions } = match batch {

@@ -55,30 +55,30 @@ use crate::protocol::lite;
 use crate::remoting::ConnectionId;
 use crate::store::{Append, LITE_QUEUE};
 
-/// What a broker knows of the consumers of lite topics.
+/// A broker's state for the consumers of lite topics.
 #[derive(Default)]
 pub struct Lite {
-    /// Whether the broker hands out messages: as the leader, or as a slave that acts for its master.
+    /// Whether the broker delivers messages, as the leader or as an acting master.
     is_serving: bool,
-    /// Counts the changes of that, so that a read from before one is recognised.
+    /// Incremented whenever `is_serving` changes, so that results of earlier reads can be ignored.
     term: u64,
     journal: journal::Journal,
     subscriptions: subscriptions::Subscriptions,
-    /// Requests that wait for the journal to be replayed; admission bounds them.
+    /// Subscription requests that wait for the journal replay. Admission control limits their number.
     deferred: Vec<subscription_ctl::SubscriptionRequest>,
     evictions: evictions::Evictions,
     leases: inflight::Leases,
     inherited: ack::InheritedHandles,
     polls: pop::SuspendedPolls,
-    /// Listings for wildcard groups that are running.
+    /// The number of running queue listings for wildcard groups.
     running_listings: usize,
-    /// Queues that were examined for polls in this term.
+    /// The number of queues examined for polls in this term.
     examined_queues: usize,
     sweeps: expiry::SweepSchedule,
 }
 
 impl Lite {
-    /// What a group holds of a lite topic.
+    /// Returns a summary of a group's in-flight messages in a lite topic.
     pub(super) fn in_flight(&self, pair: &TopicGroup) -> Option<BTreeMap<QueueId, InFlight>> {
         let lease = self.leases.get(pair)?;
         let in_flight =
@@ -86,7 +86,8 @@ impl Lite {
         Some([(LITE_QUEUE, in_flight)].into())
     }
 
-    /// When a poll or a lease is over, or the journal is to be read; at once after a hint that came late in a turn.
+    /// Returns when the next poll or lease expires or the journal must be read. The deadline is immediate if a consumer
+    /// was woken too late in the turn to be served.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         if self.journal.is_replayed() && !self.subscriptions.woken_consumers.is_empty() {
             return Some(Moment(0));
@@ -95,7 +96,7 @@ impl Lite {
         [poll, self.leases.next_deadline(), self.journal.next_deadline()].into_iter().flatten().min()
     }
 
-    /// The broker begins or ceases to serve consumers. Nothing in memory outlasts that.
+    /// Starts a new term when the broker starts or stops serving consumers, and discards the in-memory state.
     fn begin_term(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
         self.release_requests(context, None);
         let mut clock = self.leases.clock;
@@ -110,7 +111,7 @@ impl Lite {
         }
     }
 
-    /// Answers the waiting requests of one connection, or all.
+    /// Responds to the waiting requests of one connection, or of all connections if `connection` is `None`.
     fn release_requests(&mut self, context: &mut LiteContext<'_>, connection: Option<ConnectionId>) {
         let is_selected = |candidate: ConnectionId| connection.is_none_or(|closed| closed == candidate);
         self.polls.release(context, |_, poll| is_selected(poll.connection));
@@ -121,7 +122,7 @@ impl Lite {
         }
     }
 
-    /// Forgets silent clients, and the leases that nobody is left to take.
+    /// Removes inactive clients, and expired leases whose queue has no subscriber left in the group.
     pub(super) fn housekeeping(&mut self, turn: &Turn) {
         let (now, limit) = (turn.time.steady, turn.config.lite.silence_millis);
         self.subscriptions.housekeeping(|subscriber| now.since(subscriber.last_contact.steady) > limit);
@@ -134,13 +135,13 @@ impl Lite {
         }
     }
 
-    /// The leases of a topic that is deleted go with it. Subscriptions stay, as they do when a lite topic expires.
+    /// Revokes the leases of a deleted topic. Subscriptions are kept, as they are when a lite topic expires.
     pub(super) fn forget_topic(&mut self, topic: &str) {
         self.leases.revoke_all(|pair| lite::topic_of(&pair.topic) == topic);
     }
 }
 
-/// The other parts that lite topics need.
+/// The other broker state that lite topics need.
 struct LiteContext<'a> {
     turn: &'a Turn,
     catalogue: &'a Catalogue,
@@ -149,12 +150,12 @@ struct LiteContext<'a> {
     effects: &'a mut dyn Effects<LiteEffect>,
 }
 
-/// The end of a read.
+/// The result of a store read for lite topics.
 #[derive(Debug)]
 pub struct LiteReadResult(ReadOutcome);
 
 impl LiteReadResult {
-    /// The bytes of messages that were read for a poll.
+    /// Returns the size in bytes of the messages that were read for a poll.
     #[must_use]
     pub fn bytes(&self) -> usize {
         if let ReadOutcome::Popped(popped) = &self.0 { popped.bytes() } else { 0 }
@@ -167,7 +168,7 @@ enum ReadOutcome {
     InheritedAck(ack::InheritedAck, Result<bool, String>),
     Subscription(subscription_ctl::SubscriptionRequest),
     Reset(OffsetSearch, Result<offset_reset::ResolvedOffsets, String>),
-    // These three begin with the term in which they were asked for.
+    // The first field of `Expired`, `Replayed` and `Listed` is the term in which the read was started.
     Expired(u64, Vec<expiry::ExpiredQueue>),
     Replayed(u64, Result<journal::ReplayBatch, String>),
     Listed(u64, TopicGroup, subscriptions::Queues),
@@ -184,7 +185,7 @@ fn not_serving_error(turn: &Turn) -> Error {
     Error::SlaveNotWritable { broker: turn.identity.name.clone() }
 }
 
-/// What the state of lite topics asks the broker to do.
+/// An action that the lite topic state asks the broker to perform.
 #[derive(Debug)]
 pub enum LiteEffect {
     /// Respond to a request.

@@ -1,4 +1,5 @@
-//! Moving a group in lite topics: by the offset option of a subscription, or by an administrator in all of them.
+//! Offset resets in lite topics, requested by a subscription's offset option or by an administrator for all lite topics
+//! of a parent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,22 +17,24 @@ use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::lite;
 use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
 
-/// Values of [`OffsetKind::Policy`]; any other goes on where the group is.
+/// `FROM_FIRST` and `FROM_END` are values of [`OffsetKind::Policy`]. Any other value keeps the group's current offset.
 const FROM_FIRST: i64 = 1;
 const FROM_END: i64 = 2;
 pub(super) const RESET_TO_FIRST: OffsetOption = OffsetOption { kind: OffsetKind::Policy, value: FROM_FIRST };
 
-/// An offset that was found for a time. It means nothing in a queue that was made again since.
+/// An offset that was looked up by timestamp. It is invalid if the queue has been recreated since, which `serial`
+/// detects.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ResolvedOffset {
     serial: u64,
     offset: QueueOffset,
 }
 
-/// Positions by queue.
+/// Resolved offsets by queue name.
 pub(super) type ResolvedOffsets = BTreeMap<Arc<str>, ResolvedOffset>;
 
-/// The first message from a time on in each of these queues that exists; their ends without a time. Blocks.
+/// Finds the first offset at or after `time` in each of the queues that exists, or its max offset if `time` is `None`.
+/// Blocks on disk reads.
 pub(super) fn resolve_offsets(
     view: &View,
     queues: impl IntoIterator<Item = Arc<str>>,
@@ -49,7 +52,7 @@ pub(super) fn resolve_offsets(
     Ok(resolved)
 }
 
-/// An administrator's reset of a group in all lite topics of a parent.
+/// The offset lookup for an administrator's reset of a group in all lite topics of a parent.
 #[derive(Debug)]
 pub(super) struct ResetScan(pub(super) OffsetSearch);
 
@@ -68,7 +71,8 @@ impl Scan for ResetScan {
 }
 
 impl Lite {
-    /// Moves a group as a subscription asks. A time was looked up before, and is among the `positions`.
+    /// Moves a group's offset as a subscription's offset option requests. The offset for a timestamp must already be in
+    /// `resolved`.
     pub(super) fn seek(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -93,8 +97,8 @@ impl Lite {
         }
     }
 
-    /// Moves the group in the lite topics. The parent's own queues follow, and that reset answers once the offsets
-    /// are on disk.
+    /// Resets the group's offsets in the lite topics, then starts the reset of the parent's own queues, which responds
+    /// once the offsets are on disk.
     pub(super) fn reset(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -116,7 +120,7 @@ impl Lite {
         Ok(())
     }
 
-    /// Gives a group the offsets of another one, in the lite topics of one parent or of all.
+    /// Copies one group's offsets to another group, for the lite topics of one parent or of all parents.
     pub(super) fn clone_offsets(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -136,10 +140,10 @@ impl Lite {
         }
     }
 
-    /// What is in flight no longer counts, even if the offset stays the same.
+    /// Sets a group's offset and invalidates its in-flight messages, even if the offset does not change.
     fn move_to(&mut self, context: &mut LiteContext<'_>, pair: &TopicGroup, target: QueueOffset) {
         let range = context.turn.view.queue_range(&pair.topic, LITE_QUEUE);
-        // An offset for a queue without a message would stay for ever.
+        // An offset for a queue that never had a message would never be cleaned up.
         if range.max.0 == 0 {
             return;
         }

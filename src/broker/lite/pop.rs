@@ -1,4 +1,5 @@
-//! POP_LITE_MESSAGE (200070): a poll waits until one of its client's queues has something (Java: `PopLiteMessageProcessor`).
+//! POP_LITE_MESSAGE (200070): a long poll that waits until one of its client's queues has messages (Java:
+//! `PopLiteMessageProcessor`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,11 +23,11 @@ use crate::protocol::pop::ORDERED_REVIVE_QUEUE;
 use crate::remoting::ConnectionId;
 use crate::store::{LITE_QUEUE, QueueScan, ReadError, ReadMode, ScanLimit, View};
 
-/// An answer ends with the message that reaches so many bytes.
+/// A response ends with the message that brings it to this size.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
-/// Queues that one turn examines for all polls together; the next turn goes on.
+/// The maximum number of queues that one turn examines for all polls together. The next turn continues the work.
 pub(super) const EXAMINED_PER_TURN_MAX: usize = 2_000;
-/// How much longer a poll is held while the broker does not know yet whether it has messages for it.
+/// Extra time for which a poll stays suspended while the broker does not know yet whether it has messages for it.
 const POLL_GRACE_MILLIS: i64 = 1_000;
 
 #[derive(Clone, Debug)]
@@ -54,7 +55,7 @@ impl LitePoll {
     }
 }
 
-/// Polls that wait; the lane of fetches bounds them.
+/// Suspended long polls. The admission limit for fetch requests bounds their number.
 #[derive(Default)]
 pub(super) struct SuspendedPolls {
     waiting: BTreeMap<(LiteConsumer, Option<RequestId>), LitePoll>,
@@ -71,7 +72,7 @@ impl SuspendedPolls {
         self.waiting.insert((consumer.clone(), Some(poll.to)), poll);
     }
 
-    /// The newest: a client that polls again may have given the others up.
+    /// Removes and returns a consumer's newest poll. A client that polls again may have abandoned its older polls.
     fn take(&mut self, consumer: &LiteConsumer) -> Option<LitePoll> {
         let keys = self.waiting.range((consumer.clone(), None)..).map(|(key, _)| key);
         let key = keys.take_while(|key| key.0 == *consumer).last()?.clone();
@@ -80,7 +81,7 @@ impl SuspendedPolls {
         Some(poll)
     }
 
-    /// Answers those whose time is over.
+    /// Sends an empty response to each poll whose deadline is at or before `time`.
     pub(super) fn expire_until(&mut self, context: &mut LiteContext<'_>, time: Moment) {
         while self.next_deadline().is_some_and(|deadline| deadline <= time)
             && let Some(((_, to), consumer)) = self.by_deadline.pop_first()
@@ -89,7 +90,7 @@ impl SuspendedPolls {
         }
     }
 
-    /// Answers the polls that `ends` picks.
+    /// Sends an empty response to each poll that `should_release` selects.
     pub(super) fn release(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -107,7 +108,7 @@ fn respond_empty(context: &mut LiteContext<'_>, poll: &LitePoll) {
     context.effects.push(LiteEffect::Reply { to: poll.to, response });
 }
 
-/// What a poll has leased: queues, each from where and how many.
+/// A read of the messages leased to a poll. Each entry of `queues` is (queue and group, first offset, message count).
 #[derive(Clone, Debug)]
 struct LeasedRead {
     consumer: LiteConsumer,
@@ -148,7 +149,8 @@ impl Scan for LeasedRead {
 }
 
 impl Lite {
-    /// A poll has come. One that repeats an attempt whose answer was lost gets those messages again.
+    /// Registers a new poll. If it repeats the ID of an attempt whose response was lost, those messages are delivered
+    /// again.
     pub(super) fn poll(&mut self, context: &mut LiteContext<'_>, consumer: LiteConsumer, poll: LitePoll) {
         let now = context.turn.time;
         if let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer) {
@@ -163,7 +165,7 @@ impl Lite {
         self.subscriptions.woken_consumers.insert(consumer);
     }
 
-    /// Brings polls and hints together.
+    /// Matches suspended polls with ready queues, and expires leases and polls.
     pub(super) fn serve_polls(&mut self, context: &mut LiteContext<'_>) {
         let now = context.turn.time.steady;
         while let Some(pair) = self.leases.pop_expired(now) {
@@ -199,7 +201,7 @@ impl Lite {
         if is_up_to_date { 0 } else { POLL_GRACE_MILLIS }
     }
 
-    /// Leases messages to a poll, until it is full or the count of examined queues reaches `stop`.
+    /// Leases messages to a poll until it is full or the count of examined queues reaches `examined_limit`.
     fn lease_messages(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -228,7 +230,8 @@ impl Lite {
                 continue;
             }
             let before = self.leases.remove(&pair).filter(|lease| from < lease.end);
-            // A batch whose first message was not acknowledged comes again by itself: nothing later runs ahead of it.
+            // A batch whose first message was not acknowledged is redelivered alone, so that no later message overtakes
+            // it.
             let end = before.as_ref().map_or(end, |lease| lease.end.min(end));
             let hold = |offset| {
                 let earlier = before.iter().flat_map(|lease| &lease.unacked).find(|held| held.offset == offset);
@@ -256,10 +259,11 @@ impl Lite {
         LeasedRead { consumer, poll, queues }
     }
 
-    /// What was leased has been read. The leases keep only what goes out: the rest is gone, or had no room.
+    /// Responds to a poll once its leased messages are read. The leases keep only the messages that are sent; the
+    /// others no longer exist or did not fit in the response.
     pub(super) fn on_pop_result(&mut self, context: &mut LiteContext<'_>, PopResult(grant, runs): PopResult) {
         let (LeasedRead { consumer, poll, queues }, now) = (*grant, context.turn.time);
-        // Lite topics were deleted meanwhile, so the read may have met a new queue of the same name.
+        // If lite topics were deleted during the read, it may have read a new queue of the same name.
         let may_be_stale = self.is_serving && !self.journal.is_replayed();
         if may_be_stale || runs.is_err() {
             for (pair, ..) in &queues {
@@ -284,7 +288,7 @@ impl Lite {
             self.change_lease(context, pair, Some(poll.to), |lease| {
                 lease.end = lease.end.min(run.next);
                 lease.unacked.retain_mut(|held| {
-                    // The read may have waited for room at the connection.
+                    // Restart the invisible time, because backpressure on the connection may have delayed the read.
                     (held.first_pop_time, held.last_pop_time) = (pop_time, pop_time);
                     held.visible_at = now.steady.plus(poll.invisible_millis);
                     let entry = run.entries.iter().find(|entry| entry.offset == held.offset);
@@ -305,7 +309,8 @@ impl Lite {
         context.effects.push(LiteEffect::Reply { to: poll.to, response });
     }
 
-    /// Changes the lease of a group, if there is one and it is that `of` a poll; the group's offset follows it.
+    /// Applies `change` to a group's lease and updates the consumer offset to match. Does nothing if there is no lease,
+    /// or if `poll_id` is given and the lease belongs to another poll.
     pub(super) fn change_lease(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -333,15 +338,16 @@ impl Lite {
     }
 }
 
-/// What a group has yet to consume of a queue. Without an offset it begins with the oldest message: Java's choice of
-/// the newest one after retention would make a failover skip messages, as replicas delete files at different times.
+/// Returns the offset range that a group has yet to consume in a queue. A group without an offset starts at the oldest
+/// message. Java starts at the newest one after retention has deleted messages, which would skip messages on failover
+/// because replicas delete files at different times.
 fn unconsumed_range(context: &LiteContext<'_>, pair: &TopicGroup) -> Option<(QueueOffset, QueueOffset)> {
     let range = context.turn.view.queue_range(&pair.topic, LITE_QUEUE);
     let from = context.offsets.committed(pair, LITE_QUEUE).unwrap_or_default().max(range.min);
     (from < range.max).then_some((from, range.max))
 }
 
-/// Makes that the group's offset; `false` when the table of offsets is full.
+/// Commits `from` as the group's offset. Returns `false` if the offset table is full.
 fn commit_start_offset(context: &mut LiteContext<'_>, pair: &TopicGroup, from: QueueOffset) -> bool {
     context.offsets.committed(pair, LITE_QUEUE) == Some(from)
         || context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, from)

@@ -1,4 +1,4 @@
-//! Queues that may have messages for a client, or for all clients of a wildcard group.
+//! Ready queues: hints that a queue may have messages for a client, or for all clients of a wildcard group.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -14,19 +14,20 @@ use crate::store::{ReadError, ReadMode, View};
 #[derive(Debug, Default)]
 pub(super) struct ReadyQueues {
     queues: Queues,
-    /// The hint that was taken last: they are taken in turns.
+    /// The queue that was taken last, so that queues are taken round-robin.
     last: Option<Arc<str>>,
-    /// Those that could not be followed, until the next housekeeping.
+    /// Queues that could not be served and are put off until the next housekeeping.
     deferred: Queues,
 }
 
 impl ReadyQueues {
-    /// Whether it is the only one. If not, whoever waits was woken by an earlier one.
+    /// Adds a queue and returns whether the set was empty before. If it was not, an earlier addition has already woken
+    /// the waiting consumers.
     pub(super) fn add(&mut self, queue: &Arc<str>) -> bool {
         self.queues.insert(Arc::clone(queue)) && self.queues.len() == 1
     }
 
-    /// Costs as much as the smaller of the two sets.
+    /// Adds all `queues`, in time proportional to the smaller of the two sets.
     pub(super) fn add_all(&mut self, mut queues: Queues) {
         if queues.len() > self.queues.len() {
             std::mem::swap(&mut queues, &mut self.queues);
@@ -51,7 +52,7 @@ impl ReadyQueues {
         self.deferred.insert(queue);
     }
 
-    /// Brings the deferred ones back; whether there were any.
+    /// Makes the deferred queues ready again, and returns whether there were any.
     pub(super) fn resume(&mut self) -> bool {
         let deferred = std::mem::take(&mut self.deferred);
         let has_any = !deferred.is_empty();
@@ -77,7 +78,8 @@ impl Scan for WildcardListing {
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        tracing::error!(reason, group = %self.wildcard.group, "lite topics were not listed; run mqadmin triggerLiteDispatch to deliver their older messages");
+        tracing::error!(reason, group = %self.wildcard.group, "cannot list lite topics for a wildcard group; run mqadmin triggerLiteDispatch to deliver their older \
+             messages");
         ReadOutcome::Listed(self.term, self.wildcard.clone(), Queues::new()).into()
     }
 }

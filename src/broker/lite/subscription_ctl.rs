@@ -1,4 +1,5 @@
-//! LITE_SUBSCRIPTION_CTL (200071): clients take lite topics and give them up (Java: `LiteSubscriptionCtlProcessor`).
+//! LITE_SUBSCRIPTION_CTL (200071): subscribing to and unsubscribing from lite topics (Java:
+//! `LiteSubscriptionCtlProcessor`).
 
 use std::sync::Arc;
 
@@ -24,16 +25,16 @@ use crate::protocol::lite;
 use crate::remoting::ConnectionId;
 use crate::store::{ReadError, ReadMode, View};
 
-/// Bytes of a client's id.
+/// The maximum length of a client ID.
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
 
-/// A request that is not answered yet.
+/// A subscription request that has not received its response yet.
 #[derive(Clone, Debug)]
 pub(super) struct SubscriptionRequest {
     pub(super) to: RequestId,
     pub(super) connection: ConnectionId,
     pub(super) changes: Vec<LiteSubscription>,
-    /// Once they were looked up: for each change, the positions of the time at which it is to begin.
+    /// For each change, the offsets that correspond to its start timestamp. Empty until they have been looked up.
     pub(super) start_offsets: Vec<ResolvedOffsets>,
 }
 
@@ -42,7 +43,7 @@ fn start_time(change: &LiteSubscription) -> Option<Millis> {
     (option.kind == OffsetKind::Timestamp).then_some(Millis(option.value))
 }
 
-/// Looks up the positions.
+/// Looks up the offsets for the requested start timestamps.
 impl Scan for SubscriptionRequest {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         if read_mode == ReadMode::CacheOnly {
@@ -63,7 +64,7 @@ impl Scan for SubscriptionRequest {
 }
 
 impl Lite {
-    /// Carries a request out and answers it, as soon as evictions and positions are known.
+    /// Applies a subscription request and responds to it, once the journal is replayed and the start offsets are known.
     pub(super) fn subscribe(&mut self, context: &mut LiteContext<'_>, request: SubscriptionRequest) {
         if !self.journal.is_replayed() {
             return self.deferred.push(request);
@@ -153,9 +154,10 @@ impl Lite {
         Ok(())
     }
 
-    /// Whether a name in a client's list gives it a lite topic of an exclusive group. An evicted client is told again.
-    /// Some libraries subscribe by their list alone, so a list may take over from another list, but never from a
-    /// request, which is known to be recent.
+    /// Returns whether a client of an exclusive group gets a lite topic that appears in its periodic subscription list
+    /// (COMPLETE_ADD). An evicted client is refused and notified again. Some client libraries subscribe only through
+    /// that list, so a list may take over from another list, but never from an explicit subscription (PARTIAL_ADD),
+    /// which is known to be recent.
     fn admit_from_list(
         &self,
         context: &mut LiteContext<'_>,
@@ -173,7 +175,8 @@ impl Lite {
             .all(|(_, origin)| *origin == SubscriptionOrigin::CompleteAdd)
     }
 
-    /// In an exclusive group a lite topic belongs to the client that asked for it last. Whether another one had it.
+    /// Evicts the group's other subscribers of a queue, and returns whether there were any. In an exclusive group, a
+    /// lite topic belongs to the client that subscribed last.
     fn evict_others(&mut self, context: &mut LiteContext<'_>, new_owner: &LiteConsumer, queue: &Arc<str>) -> bool {
         let mut others = self.subscriptions.direct_subscribers(queue, Some(&new_owner.group));
         others.retain(|(other, _)| other != new_owner);

@@ -1,8 +1,8 @@
-//! Which client wants which queues, and at which of them it should look (Java: `LiteSubscriptionRegistry`,
+//! Registry of lite topic subscriptions and of each client's ready queues (Java: `LiteSubscriptionRegistry`,
 //! `LiteEventDispatcher`).
 //!
-//! A wildcard is the prefix that all queues of a parent share. The clients of a group share its hints, so neither a
-//! further client nor a repeated subscription costs anything for each lite topic.
+//! A wildcard is the name prefix that all queues of a parent share. The wildcard clients of a group share one set of
+//! ready queues, so an additional client or a repeated subscription causes no work per lite topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::remoting::ConnectionId;
 /// Names of queues.
 pub(super) type Queues = BTreeSet<Arc<str>>;
 
-/// A client in a group. It is known by its id, so that it may come through another Proxy.
+/// A client in a group. It is identified by client ID rather than by connection, so that it can switch to another
+/// Proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LiteConsumer {
     pub(super) group: Arc<str>,
@@ -25,28 +26,29 @@ pub(super) struct LiteConsumer {
 }
 
 pub(super) struct Subscriber {
-    /// Over which it was last heard, and when.
+    /// The connection of the client's most recent request, which arrived at `last_contact`.
     pub(super) connection: ConnectionId,
     pub(super) last_contact: Now,
-    /// Queues, or a wildcard.
+    /// The subscribed queues, or a wildcard.
     pub(super) queues: Queues,
     ready_queues: ReadyQueues,
     pub(super) attempt: Option<PollAttempt>,
 }
 
-/// The last poll of a client that got something, and where.
+/// A client's last poll that received messages, and the queues that they came from.
 pub(super) struct PollAttempt {
     pub(super) id: String,
     pub(super) poll: RequestId,
     pub(super) pairs: Vec<TopicGroup>,
 }
 
-/// How a client came to a subscription.
+/// The kind of request that created a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubscriptionOrigin {
-    /// It asked for this lite topic (PARTIAL_ADD).
+    /// The client explicitly subscribed to this lite topic (PARTIAL_ADD).
     PartialAdd,
-    /// The name was in the list that it repeats (COMPLETE_ADD), and may be of any age.
+    /// The name was in the client's periodic subscription list (COMPLETE_ADD), so the subscription may be arbitrarily
+    /// old.
     CompleteAdd,
 }
 
@@ -54,11 +56,11 @@ pub(super) enum SubscriptionOrigin {
 pub(super) struct Subscriptions {
     pub(super) subscribers: BTreeMap<LiteConsumer, Subscriber>,
     by_queue: BTreeMap<(Arc<str>, LiteConsumer), SubscriptionOrigin>,
-    /// By wildcard and group. They outlast their last client until the next housekeeping.
+    /// Ready queues by wildcard and group. After its last client leaves, an entry stays until the next housekeeping.
     wildcards: BTreeMap<TopicGroup, ReadyQueues>,
     /// Wildcards whose existing queues are still to be listed.
     pub(super) wildcards_to_list: BTreeSet<TopicGroup>,
-    /// Those with a new hint or a new poll.
+    /// Consumers that have a new ready queue or a new poll.
     pub(super) woken_consumers: BTreeSet<LiteConsumer>,
 }
 
@@ -89,7 +91,7 @@ impl Subscriptions {
         consumers.take_while(|consumer| *consumer.group == *group).cloned().collect()
     }
 
-    /// Who has subscribed to exactly this queue or wildcard, in one group or in all.
+    /// Returns the subscribers of exactly this queue or wildcard, in one group or in all groups.
     pub(super) fn direct_subscribers(
         &self,
         name: &Arc<str>,
@@ -103,13 +105,13 @@ impl Subscriptions {
         entries.map(|((_, consumer), origin)| (consumer.clone(), *origin)).collect()
     }
 
-    /// Who gets the messages of a queue, in one group or in all.
+    /// Returns the consumers that receive a queue's messages, directly or by wildcard, in one group or in all groups.
     pub(super) fn consumers_of(&self, queue: &Arc<str>, group: Option<&str>) -> Vec<LiteConsumer> {
         let names = [Arc::clone(queue), wildcard_of(lite::topic_of(queue))];
         names.iter().flat_map(|name| self.direct_subscribers(name, group)).map(|(consumer, _)| consumer).collect()
     }
 
-    /// A client was heard; nothing happens if it has no subscription.
+    /// Records a request from a client. Does nothing if the client has no subscription.
     pub(super) fn record_contact(&mut self, consumer: &LiteConsumer, connection: ConnectionId, now: Now) {
         if let Some(subscriber) = self.subscribers.get_mut(consumer) {
             (subscriber.connection, subscriber.last_contact) = (connection, now);
@@ -144,7 +146,7 @@ impl Subscriptions {
         self.woken_consumers.insert(consumer.clone());
     }
 
-    /// Whether it had the queue. With its last one a client is forgotten.
+    /// Removes a subscription and returns whether it existed. The client is removed with its last subscription.
     pub(super) fn remove(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) -> bool {
         let Some(subscriber) = self.subscribers.get_mut(consumer) else { return false };
         subscriber.queues.remove(queue);
@@ -166,7 +168,7 @@ impl Subscriptions {
         self.wildcards.retain(|wildcard, _| *wildcard.group != *group);
     }
 
-    /// The hints that a poll of this client for this parent follows.
+    /// Returns the ready queues that serve this client's polls for this parent topic.
     pub(super) fn ready_queues_for(&mut self, consumer: &LiteConsumer, parent: &str) -> Option<&mut ReadyQueues> {
         let (subscriber, topic) = (self.subscribers.get_mut(consumer)?, wildcard_of(parent));
         match subscriber.queues.contains(&topic) {
@@ -175,7 +177,7 @@ impl Subscriptions {
         }
     }
 
-    /// A queue may have something for a group, or for all.
+    /// Notes that a queue may have messages for one group, or for all groups, and wakes its subscribers.
     pub(super) fn mark_ready(&mut self, queue: &Arc<str>, group: Option<&str>) {
         for (consumer, _) in self.direct_subscribers(queue, group) {
             if let Some(subscriber) = self.subscribers.get_mut(&consumer) {
@@ -198,7 +200,7 @@ impl Subscriptions {
         woken.iter().for_each(|wildcard| self.wake_consumers(wildcard));
     }
 
-    /// Any queue of a group's subscriptions may have something for it.
+    /// Marks every queue that a group subscribes to as ready.
     pub(super) fn mark_group_ready(&mut self, group: &str) {
         for consumer in self.clients_of(group) {
             if let Some(Subscriber { queues, ready_queues, .. }) = self.subscribers.get_mut(&consumer) {
@@ -209,7 +211,7 @@ impl Subscriptions {
         self.wildcards_to_list.extend(self.wildcards.keys().filter(|wildcard| *wildcard.group == *group).cloned());
     }
 
-    /// The queues that a wildcard stands for were listed.
+    /// Marks the listed queues of a wildcard as ready and wakes its subscribers.
     pub(super) fn on_wildcard_listed(&mut self, wildcard: &TopicGroup, queues: Queues) {
         if let Some(ready_queues) = self.wildcards.get_mut(wildcard) {
             ready_queues.add_all(queues);
@@ -217,7 +219,7 @@ impl Subscriptions {
         }
     }
 
-    /// Forgets silent clients and wildcards without clients, and follows deferred hints again.
+    /// Removes inactive clients and wildcards without clients, and makes deferred queues ready again.
     pub(super) fn housekeeping(&mut self, is_expired: impl Fn(&Subscriber) -> bool) {
         let expired = self.subscribers.iter().filter(|(_, subscriber)| is_expired(subscriber));
         for consumer in expired.map(|(consumer, _)| consumer.clone()).collect::<Vec<_>>() {

@@ -1,4 +1,5 @@
-//! Attributes of a topic or group, and how an administrator changes them (Java: `AttributeParser`, `AttributeUtil`, `TopicAttributes`).
+//! Attributes of topics and groups, and the rules for changing them (Java: `AttributeParser`, `AttributeUtil`,
+//! `TopicAttributes`).
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use crate::broker::error::Error;
 /// Attributes by name.
 pub type Attributes = BTreeMap<String, String>;
 
-/// What an attribute may be.
+/// The definition of one attribute.
 struct AttributeSpec {
     name: &'static str,
     /// Whether it may change after the topic was created.
@@ -16,15 +17,15 @@ struct AttributeSpec {
 }
 
 enum AllowedValues {
-    /// One of these; values that Java knows and this broker does not serve are refused as well, with the second list.
+    /// One of the values in the first list. The second list has values that Java supports and this broker rejects.
     OneOf(&'static [&'static str], &'static [&'static str]),
-    /// A number from the first to the second.
+    /// An integer between the minimum and the maximum, inclusive.
     Number(i64, i64),
-    /// Anything.
+    /// Any text.
     Text,
 }
 
-/// `TopicAttributes.ALL`. BatchCQ and COMPACTION decide how a queue is stored.
+/// Java: `TopicAttributes.ALL`. BatchCQ and COMPACTION are unsupported because they change how a queue is stored.
 const TOPIC_ATTRIBUTES: &[AttributeSpec] = &[
     AttributeSpec { name: "queue.type", changeable: false, values: AllowedValues::OneOf(&["SimpleCQ"], &["BatchCQ"]) },
     AttributeSpec {
@@ -66,10 +67,10 @@ const GROUP_ATTRIBUTES: &[AttributeSpec] = &[
     AttributeSpec { name: "lite.sub.wildcard", changeable: true, values: AllowedValues::Text },
 ];
 
-/// Reads `+name=value,-name` into changes, each name with its sign.
+/// Parses `+name=value,-name` into a map of changes. Each key keeps its sign.
 ///
 /// # Errors
-/// A part has no sign or value, or a name comes twice.
+/// A part lacks its sign or value, or a name occurs twice.
 pub fn parse(text: &str) -> Result<Attributes, Error> {
     let mut changes = Attributes::new();
     for part in text.split(',').filter(|_| !text.is_empty()) {
@@ -85,15 +86,15 @@ pub fn parse(text: &str) -> Result<Attributes, Error> {
     Ok(changes)
 }
 
-/// The attributes after `changes`; `current` is none for a topic that is being created.
+/// Returns a topic's attributes after applying `changes`. `current` is `None` if the topic is being created.
 ///
 /// # Errors
-/// An unknown attribute, a value it cannot have, or a change it does not allow.
+/// An attribute is unknown, its value is invalid, or it does not allow the change.
 pub fn alter(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     apply(TOPIC_ATTRIBUTES, current, changes)
 }
 
-/// The same for a group.
+/// Returns a group's attributes after applying `changes`, by the same rules as `alter`.
 pub(super) fn alter_group(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     apply(GROUP_ATTRIBUTES, current, changes)
 }
@@ -104,7 +105,7 @@ fn apply(table: &[AttributeSpec], current: Option<&Attributes>, changes: &Attrib
         let (add, name) = match (signed_name.strip_prefix('+'), signed_name.strip_prefix('-')) {
             (Some(name), _) => (true, name),
             (None, Some(name)) => (false, name),
-            // A configuration copied from a broker comes as it stands there, without signs.
+            // A configuration that was read from a broker and sent back has no signs. Accept its unchanged entries.
             (None, None) if altered.get(signed_name) == Some(value) => continue,
             (None, None) => return Err(failed(format!("wrong format key: {signed_name}, expected a sign before it"))),
         };
@@ -160,7 +161,7 @@ fn failed(reason: String) -> Error {
 mod tests {
     use super::*;
 
-    /// Applies changes to attributes written as `name=value,...`, or to a topic that is not there yet.
+    /// Applies `changes` to attributes written as `name=value,...`, or to a new topic if `current` is `None`.
     fn check(current: Option<&str>, changes: &str, expected: Result<&str, &str>) {
         let to_attributes = |text: &str| -> Attributes {
             let pairs = text.split(',').filter_map(|part| part.split_once('='));

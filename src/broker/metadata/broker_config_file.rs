@@ -1,12 +1,12 @@
-//! When a broker's own properties file is written (code 25), pure.
+//! Write scheduling for the broker's properties file (UPDATE_BROKER_CONFIG, code 25). Does no I/O.
 //!
 //! ```text
-//! update -> unsaved -> one write at a time -> written: answered, no longer unsaved
-//!                                          -> not written: answered with why, still unsaved
+//! update -> unsaved -> one write at a time -> success: respond; the change is saved
+//!                                          -> failure: respond with the error; the change stays unsaved
 //! ```
 //!
-//! The change holds in memory whether it was written or not. What was not written is written with the next update, also with one
-//! that changes nothing else, so an operator may repeat a request that was answered with a failure.
+//! A change takes effect in memory even if the write fails. Unsaved changes are written with the next update, even one
+//! that changes nothing, so an operator can repeat a failed request.
 
 use std::path::PathBuf;
 
@@ -18,21 +18,21 @@ use super::MetadataEffect;
 use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::{RequestId, ok};
 
-/// The writes of the file.
+/// Pending writes of the properties file, and the requests that wait for them.
 #[derive(Debug, Default)]
 pub struct ConfigFileWrites {
     /// The newest change of each key that is not in the file.
     unsaved: Vec<Change>,
-    /// What the write under way writes.
+    /// The changes that the current write is saving.
     writing: Option<Vec<Change>>,
-    /// Answered when the write under way has ended.
+    /// Requests that wait for the current write.
     waiting: Vec<RequestId>,
-    /// Answered when the write after it has ended.
+    /// Requests that wait for the next write.
     waiting_for_next_write: Vec<RequestId>,
 }
 
 impl ConfigFileWrites {
-    /// Takes the changes of one request and answers it: at once when none belongs into the file.
+    /// Queues the changes of one request for writing. Responds immediately if there is nothing to write to the file.
     pub fn on_update(&mut self, to: RequestId, changes: Vec<Change>, effects: &mut dyn Effects<MetadataEffect>) {
         for change in changes.into_iter().filter(|change| change.file.is_some()) {
             self.unsaved.retain(|pending| pending.key != change.key);
@@ -46,7 +46,7 @@ impl ConfigFileWrites {
         }
     }
 
-    /// A write has ended.
+    /// Responds to the requests that waited for the finished write, and starts the next write if one is needed.
     pub fn on_written(&mut self, result: Result<(), String>, effects: &mut dyn Effects<MetadataEffect>) {
         let written = self.writing.take().unwrap_or_default();
         let response = match result {
@@ -72,7 +72,7 @@ impl ConfigFileWrites {
         }
         self.waiting = std::mem::take(&mut self.waiting_for_next_write);
         let Some(path) = self.path() else {
-            // What the last write took up was all there was.
+            // The previous write already saved every change.
             effects.extend(self.waiting.drain(..).map(|to| MetadataEffect::Reply { to, response: ok() }));
             return;
         };
@@ -94,7 +94,7 @@ mod tests {
         Change { key, from: String::new(), to: to.to_owned(), file: Some("b.conf".into()) }
     }
 
-    /// Answers (number, code) and writes (keys with values) among the actions.
+    /// Asserts that `actions` holds these responses (request id, code) and writes (key, value).
     fn check(actions: &mut Vec<Action>, responses: &[(u64, i32)], writes: &[&[(&str, &str)]]) {
         let mut actual = (Vec::new(), Vec::new());
         for action in actions.drain(..) {

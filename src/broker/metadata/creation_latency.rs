@@ -1,6 +1,8 @@
-//! How long administrators waited for a topic or a group: from their request to its answer, the write of the file included
-//! (Java: `AdminBrokerProcessor.updateAndCreateTopic` and its like). What a producer or consumer makes by using it does not
-//! count, as in Java. Pure.
+//! Latency of admin requests that create or update a topic or group (Java: `AdminBrokerProcessor.updateAndCreateTopic`
+//! and similar methods). Does no I/O.
+//!
+//! The time runs from request to response and includes writing the file. As in Java, automatic creation by a producer
+//! or consumer is not counted.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +12,26 @@ use crate::protocol::ids::Moment;
 
 use crate::broker::engine::request::RequestId;
 
-/// Upper bounds of the buckets in milliseconds; a last bucket is above them (Java: `BrokerMetricsManager`).
+/// Upper bounds of the histogram buckets in milliseconds. One more bucket takes larger values (Java:
+/// `BrokerMetricsManager`).
 pub const CREATION_MILLIS_BOUNDS: [u64; 5] = [10, 100, 1_000, 3_000, 5_000];
 
-/// What was to be made or changed.
+/// The kind of object that a request creates or updates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CreationKind {
-    /// One topic (17) or a list of them (18).
+    /// One topic (request code 17) or a list of topics (18).
     Topic {
-        /// Whether it is one of the system's, which is refused; never for a list, as in Java.
+        /// Whether the request names a system topic, which is rejected. Always false for a list, as in Java.
         is_system: bool,
     },
-    /// One group (200) or a list of them (225).
+    /// One group (request code 200) or a list of groups (225).
     Group,
 }
 
-/// How long requests of one kind took.
+/// Latency histogram of one kind of request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CreationHistogram {
-    /// Requests in each bucket of [`CREATION_MILLIS_BOUNDS`] and above, not cumulated.
+    /// Number of requests in each bucket of [`CREATION_MILLIS_BOUNDS`] and in the overflow bucket. Not cumulative.
     pub buckets: [u64; CREATION_MILLIS_BOUNDS.len() + 1],
     /// Sum in milliseconds.
     pub sum_millis: u64,
@@ -41,34 +44,34 @@ impl CreationHistogram {
     }
 }
 
-/// The times of all of them, and who still waits.
+/// Latency histograms of all kinds of creation requests, and the requests in flight.
 #[derive(Debug, Default)]
 pub struct CreationLatency {
-    /// No more than requests in flight.
-    on_request: BTreeMap<RequestId, (CreationKind, Moment)>,
+    /// Kind and start time of each request that has no response yet. Bounded by the number of requests in flight.
+    in_flight: BTreeMap<RequestId, (CreationKind, Moment)>,
     times: BTreeMap<(CreationKind, bool), CreationHistogram>,
 }
 
 impl CreationLatency {
-    /// A request came.
+    /// Starts timing a request.
     pub fn on_request(&mut self, now: Moment, to: RequestId, creation: CreationKind) {
-        self.on_request.insert(to, (creation, now));
+        self.in_flight.insert(to, (creation, now));
     }
 
-    /// Looks for answers to those requests.
+    /// Records the latency of each timed request that has a response in `responses`.
     pub fn on_responses<'a>(&mut self, now: Moment, responses: impl Iterator<Item = (&'a RequestId, &'a Command)>) {
-        if self.on_request.is_empty() {
+        if self.in_flight.is_empty() {
             return;
         }
         for (to, response) in responses {
-            if let Some((creation, started_at)) = self.on_request.remove(to) {
+            if let Some((creation, started_at)) = self.in_flight.remove(to) {
                 let times = self.times.entry((creation, response.code == response::SUCCESS)).or_default();
                 times.add(now.since(started_at).max(0).unsigned_abs());
             }
         }
     }
 
-    /// The times so far: what, whether it succeeded, how long.
+    /// Returns each histogram with its kind of request and whether those requests succeeded.
     pub fn times(&self) -> impl Iterator<Item = (CreationKind, bool, CreationHistogram)> {
         self.times.iter().map(|((creation, succeeded), times)| (*creation, *succeeded, *times))
     }

@@ -1,4 +1,5 @@
-//! Where a waiting message goes when its time has come: its topic may have lost queues or been deleted since it was sent.
+//! Destination queue of a delayed, timer or half message that is ready for delivery. Its topic may have lost queues or
+//! been deleted since the message was sent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,29 +12,30 @@ use crate::protocol::ids::{PhysicalOffset, QueueId};
 /// Tombstones of this broker that the store may not have dispatched yet (`store/consume_queue/tombstones.rs`).
 #[derive(Debug, Default)]
 pub struct PendingTombstones {
-    /// The end of each one's record; none until it is written.
+    /// The commit log offset at which each topic's tombstone ends; `None` until it is appended.
     ends: BTreeMap<Arc<str>, Option<PhysicalOffset>>,
 }
 
 impl PendingTombstones {
-    /// A tombstone is about to be appended.
+    /// Registers a tombstone that is about to be appended, and drops the entries that have been dispatched.
     pub fn begin(&mut self, turn: &Turn, topic: Arc<str>) {
         self.ends.retain(|_, end| end.is_none_or(|end| turn.view.dispatched() < end));
         self.ends.insert(topic, None);
     }
 
-    /// It is in the log up to `end`. After a failed append `end` is the end of the log.
+    /// Records that the topic's tombstone ends at `end`. After a failed append, `end` is the end of the log.
     pub fn on_appended(&mut self, topic: Arc<str>, end: PhysicalOffset) {
         self.ends.insert(topic, Some(end));
     }
 
-    /// The end of the newest one.
+    /// Returns the commit log offset at which the newest tombstone ends.
     #[must_use]
     pub fn latest_end(&self) -> PhysicalOffset {
         self.ends.values().flatten().max().copied().unwrap_or_default()
     }
 
-    /// Whether one for `topic` stands after `position` and is not dispatched. The log may have been truncated below its end.
+    /// Returns whether an undispatched tombstone of `topic` follows `position`. Allows for the log having been
+    /// truncated below the tombstone's end.
     fn is_pending(&self, turn: &Turn, topic: &str, position: PhysicalOffset) -> bool {
         let is_ahead = |end: PhysicalOffset| position.max(turn.view.dispatched()) < end.min(turn.view.log_range().1);
         self.ends.get(topic).is_some_and(|end| end.is_none_or(is_ahead))
@@ -41,8 +43,8 @@ impl PendingTombstones {
 }
 
 impl Catalogue {
-    /// The queue for a message that was sent to `queue` of `topic` and waits at `position` of the log. None when the topic was deleted since, even if it
-    /// exists again.
+    /// Returns the destination queue for a message that was sent to `queue` of `topic` and is stored at `position` in
+    /// the commit log. Returns `None` if the topic was deleted since then, even if it has been recreated.
     ///
     /// # Errors
     /// [`Error::Busy`] while a deletion is not confirmed.
@@ -63,8 +65,8 @@ impl Catalogue {
         }
     }
 
-    /// `queue`, or another one when consumers do not read it: the topic may have fewer queues now, and a retry topic need not have as many as its group
-    /// asks for.
+    /// Returns `queue`, or a substitute if consumers do not read it. The topic may have fewer queues now, and a retry
+    /// topic may have fewer than its group's `retryQueueNums`.
     fn readable_queue(&self, topic: &str, queue: QueueId) -> QueueId {
         let queues = self.topics.get(topic).map_or(0, |(_, config)| config.read_queue_nums);
         if queues > 0 { QueueId(queue.0.rem_euclid(queues)) } else { queue }

@@ -14,10 +14,10 @@ use crate::protocol::json;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
-/// Groups per broker; names come from the network.
+/// Maximum number of groups per broker. A limit is needed because clients choose the names.
 pub const GROUPS_MAX: usize = 200_000;
 
-/// The groups that are there without being created (`SubscriptionGroupManager.init`).
+/// The built-in groups of every broker (`SubscriptionGroupManager.init`).
 const SYSTEM_GROUPS: [&str; 6] = [
     "TOOLS_CONSUMER",
     "FILTERSRV_CONSUMER",
@@ -31,17 +31,17 @@ const SYSTEM_GROUPS: [&str; 6] = [
 #[derive(Debug, Default)]
 pub struct Groups {
     table: BTreeMap<Arc<str>, Arc<SubscriptionGroupConfig>>,
-    /// Topics a group may not read, kept as Java keeps them: group -> topic -> bits.
+    /// Topics that a group may not read, in Java's layout: group -> topic -> permission bits.
     forbidden: BTreeMap<String, BTreeMap<String, i32>>,
-    history: VersionState<GroupEntry>,
+    versioning: VersionState<GroupEntry>,
 }
 
-/// All that a table holds of a group.
+/// Everything that the table stores for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupEntry {
-    /// Its settings.
+    /// The group's settings.
     pub config: Arc<SubscriptionGroupConfig>,
-    /// Topics it may not read, with Java's bits.
+    /// Topics that the group may not read, with Java's permission bits.
     pub forbidden: BTreeMap<String, i32>,
 }
 
@@ -56,22 +56,22 @@ struct GroupsFile {
 }
 
 impl Groups {
-    /// Whether `subscriptionGroup.json` can be read.
+    /// Checks that `content` is a valid `subscriptionGroup.json`.
     ///
     /// # Errors
-    /// When it is not such JSON.
+    /// The content is not JSON of the expected shape.
     pub fn validate_json(content: &[u8]) -> Result<(), json::JsonError> {
         json::from_java::<GroupsFile>(content).map(drop)
     }
 
-    /// Reads `subscriptionGroup.json` as Java or we wrote it.
+    /// Parses a `subscriptionGroup.json` written by Java or mqcontainer, and adds missing system groups.
     ///
     /// # Errors
-    /// When it is not such JSON.
+    /// The content is not JSON of the expected shape.
     pub fn load(content: Option<&[u8]>, now: Millis) -> Result<Groups, json::JsonError> {
         let file: GroupsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let mut groups = Groups {
-            history: VersionState::with_version(file.data_version),
+            versioning: VersionState::with_version(file.data_version),
             forbidden: file.forbidden_table,
             ..Groups::default()
         };
@@ -95,15 +95,15 @@ impl Groups {
         Ok(groups)
     }
 
-    /// The table as GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201) answers it, without the changes that are not committed yet.
+    /// Returns the table for a GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201) response, without uncommitted changes.
     #[must_use]
     pub fn to_table(&self) -> SubscriptionGroupTable {
         let mut table = SubscriptionGroupTable {
-            data_version: self.history.version,
+            data_version: self.versioning.version,
             forbidden_table: self.forbidden.clone(),
             subscription_group_table: self.config_table(),
         };
-        for EntryChange { name, before, .. } in self.history.undo_log.uncommitted() {
+        for EntryChange { name, before, .. } in self.versioning.undo_log.uncommitted() {
             let name = name.to_string();
             table.forbidden_table.remove(&name);
             match before {
@@ -123,13 +123,13 @@ impl Groups {
         self.table.iter().map(|(name, group)| (name.to_string(), (**group).clone())).collect()
     }
 
-    /// A group with its interned name.
+    /// Returns a group with its interned name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
         self.table.get_key_value(name)
     }
 
-    /// A group, created with default settings when that is allowed (`findSubscriptionGroupConfig`).
+    /// Returns a group, first creating it with default settings if that is allowed (`findSubscriptionGroupConfig`).
     pub fn find_or_create(
         &mut self,
         now: Millis,
@@ -146,7 +146,8 @@ impl Groups {
         self.get(name).map(|(name, group)| (Arc::clone(name), Arc::clone(group)))
     }
 
-    /// A group as [`Groups::find_or_create`] gives it, but the table stays as it is: for slaves, whose table is their master's.
+    /// Like [`Groups::find_or_create`], but does not insert the group. Slaves use this because their table mirrors the
+    /// master's.
     #[must_use]
     pub fn find_or_default(&self, name: &str, auto_create: bool) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         if let Some((name, group)) = self.get(name) {
@@ -157,8 +158,8 @@ impl Groups {
         usable.then(|| (name.into(), Arc::new(default_config(name))))
     }
 
-    /// Takes the table of the master over and returns the groups that are there no more. A table without groups, which no
-    /// broker has, changes nothing.
+    /// Replaces this table with the master's and returns the groups that were removed. An empty table is ignored,
+    /// because no broker has one.
     pub fn adopt_from_master(&mut self, master: SubscriptionGroupTable) -> Vec<Arc<str>> {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = master;
         if subscription_group_table.is_empty() {
@@ -172,16 +173,17 @@ impl Groups {
         };
         self.table = subscription_group_table.into_iter().map(to_entry).collect();
         self.forbidden = forbidden_table;
-        self.history.version = data_version;
-        self.history.changes.record_change();
+        self.versioning.version = data_version;
+        self.versioning.changes.record_change();
         removed
     }
 
-    /// Takes over what a slave has of a newer version of this table: this master has lost it. Nothing is deleted. Returns how many groups differ.
+    /// Merges a slave's table if its version is newer, which means that this master has lost changes. Deletes nothing.
+    /// Returns the number of groups that differed.
     pub fn restore_from_slave(&mut self, slave: SubscriptionGroupTable) -> usize {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = slave;
         let insert = |name, group| self.table.insert(name, group);
-        let restored = self.history.restore_from_slave(
+        let restored = self.versioning.restore_from_slave(
             (data_version, subscription_group_table),
             |group| &mut group.group_name,
             insert,
@@ -192,7 +194,7 @@ impl Groups {
         restored.unwrap_or(0)
     }
 
-    /// Whether there is one besides those that every broker has.
+    /// Returns whether any group other than the system groups exists.
     #[must_use]
     pub fn has_user_groups(&self) -> bool {
         self.table.keys().any(|name| !SYSTEM_GROUPS.contains(&&**name))
@@ -201,7 +203,7 @@ impl Groups {
     /// Creates or replaces a group.
     pub fn put(&mut self, now: Millis, group: SubscriptionGroupConfig) {
         let is_unchanged = self.table.get(group.group_name.as_str()).is_some_and(|old| **old == group);
-        if is_unchanged && !self.history.undo_log.is_enabled() {
+        if is_unchanged && !self.versioning.undo_log.is_enabled() {
             return;
         }
         let name: Arc<str> = group.group_name.as_str().into();
@@ -213,7 +215,7 @@ impl Groups {
         }
     }
 
-    /// Deletes a group; `false` when there is none.
+    /// Deletes a group. Returns `false` if it did not exist.
     pub fn remove(&mut self, now: Millis, name: &str) -> bool {
         let before = self.entry(name);
         let removed = self.table.remove(name).is_some();
@@ -236,7 +238,7 @@ impl Groups {
     /// Forbids a group to read a topic, or allows it again.
     pub fn forbid_reading(&mut self, now: Millis, group: &str, topic: &str, forbidden: bool) {
         let is_unchanged = self.is_reading_forbidden(group, topic) == forbidden;
-        if is_unchanged && !self.history.undo_log.is_enabled() {
+        if is_unchanged && !self.versioning.undo_log.is_enabled() {
             return;
         }
         let before = self.entry(group);
@@ -255,18 +257,18 @@ impl Groups {
         }
     }
 
-    /// All groups by name.
+    /// Iterates over all groups in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
         self.table.iter()
     }
 
-    /// How many there are.
+    /// Returns the number of groups.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// Whether there is none (there never is: system groups are always there).
+    /// Returns whether the table is empty. A loaded table never is, because it has the system groups.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.table.is_empty()
@@ -278,9 +280,9 @@ impl Groups {
     }
 
     fn record_change(&mut self, name: Arc<str>, before: Option<GroupEntry>) {
-        if self.history.undo_log.is_enabled() {
+        if self.versioning.undo_log.is_enabled() {
             let after = self.entry(&name);
-            self.history.undo_log.record(EntryChange { name, before, after });
+            self.versioning.undo_log.record(EntryChange { name, before, after });
         }
     }
 }
@@ -289,16 +291,16 @@ impl Table for Groups {
     type Entry = GroupEntry;
 
     fn version_state(&self) -> &VersionState<GroupEntry> {
-        &self.history
+        &self.versioning
     }
 
     fn version_state_mut(&mut self) -> &mut VersionState<GroupEntry> {
-        &mut self.history
+        &mut self.versioning
     }
 
     fn mark_changed(&mut self, now: Millis) {
-        self.history.version.next(now, self.history.version.state_version);
-        self.history.changes.record_change_if(!self.history.undo_log.is_enabled());
+        self.versioning.version.next(now, self.versioning.version.state_version);
+        self.versioning.changes.record_change_if(!self.versioning.undo_log.is_enabled());
     }
 
     fn to_json(&self) -> Vec<u8> {

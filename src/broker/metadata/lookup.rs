@@ -1,4 +1,4 @@
-//! Topics and groups as requests look for them, each with the refusal when it is not there.
+//! Topic and group lookups for request handlers, which return the client's error if the entry is missing.
 
 use std::sync::Arc;
 
@@ -10,30 +10,30 @@ use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::topic_name;
 
-/// There is no room for another topic.
+/// The error for a topic table that has reached its limit.
 pub const TOPICS_FULL: Error = Error::TableFull { what: "topics", limit: TOPICS_MAX };
 
 impl Catalogue {
-    /// A topic with its interned name.
+    /// Returns a topic with its interned name.
     ///
     /// # Errors
-    /// When there is none.
+    /// The topic does not exist.
     pub fn topic(&self, name: &str) -> Result<(&Arc<str>, &Arc<TopicConfig>), Error> {
         self.topics.get(name).ok_or_else(|| Error::TopicNotExist { topic: name.to_owned() })
     }
 
-    /// A group with its interned name; asking does not make it.
+    /// Returns a group with its interned name. Never creates the group.
     ///
     /// # Errors
-    /// When there is none.
+    /// The group does not exist.
     pub fn group(&self, name: &str) -> Result<(&Arc<str>, &Arc<SubscriptionGroupConfig>), Error> {
         self.groups.get(name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 
-    /// The group a client acts for, made when that is allowed.
+    /// Returns a client's group, creating it if automatic creation is allowed.
     ///
     /// # Errors
-    /// When there is none.
+    /// The group does not exist and may not be created.
     pub fn require_group(
         &mut self,
         turn: &Turn,
@@ -42,7 +42,8 @@ impl Catalogue {
         self.find_group(turn, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 
-    /// A group, made when that is allowed. A slave makes none: it treats one that it does not know as it would be made.
+    /// Returns a group, creating it if automatic creation is allowed. A slave, or a broker with too many uncommitted
+    /// changes, returns the default settings without storing them.
     pub fn find_group(&mut self, turn: &Turn, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         let auto_create = turn.config.topics.auto_create_group;
         match turn.is_slave() || self.uncommitted.is_full() {
@@ -51,19 +52,19 @@ impl Catalogue {
         }
     }
 
-    /// The dead letter topic of a group, made when it is missing.
+    /// Returns the dead letter topic of a group, creating it if it is missing.
     ///
     /// # Errors
-    /// When it is being deleted, or there is no room for it.
+    /// The topic is being deleted, or the topic table is full.
     pub fn dead_letter_topic(&mut self, turn: &Turn, group: &str) -> Result<Arc<str>, Error> {
         self.check_not_being_deleted(turn, &topic_name::dlq_topic(group))?;
         self.topics.get_or_create_dead_letter(turn.time.wall, group).map(|(name, _)| name).ok_or(TOPICS_FULL)
     }
 
-    /// Refuses what would need a topic whose deletion is not through yet.
+    /// Checks that no deletion of the topic is in progress.
     ///
     /// # Errors
-    /// [`Error::Busy`].
+    /// [`Error::Busy`] if one is.
     pub fn check_not_being_deleted(&self, turn: &Turn, topic: &str) -> Result<(), Error> {
         match self.is_being_deleted(turn, topic) {
             true => Err(Error::Busy { reason: format!("topic {topic} is being deleted, try again") }),
@@ -71,14 +72,14 @@ impl Catalogue {
         }
     }
 
-    /// Whether the deletion of a topic is not through yet.
+    /// Returns whether a deletion of the topic is in progress.
     #[must_use]
     pub fn is_being_deleted(&self, turn: &Turn, topic: &str) -> bool {
         let being_deleted = &self.uncommitted.being_deleted;
         !being_deleted.is_empty() && being_deleted.get(topic).is_some_and(|until| turn.view.dispatched() < *until)
     }
 
-    /// Whether the topic is one the broker or its cluster keeps for itself (`TopicValidator.isSystemTopic`).
+    /// Returns whether the topic is a system topic of the broker or its cluster (`TopicValidator.isSystemTopic`).
     #[must_use]
     pub fn is_system_topic(&self, topic: &str) -> bool {
         topic_name::is_system(topic) || self.topics.system().iter().any(|system| **system == *topic)

@@ -50,15 +50,15 @@ pub struct Catalogue {
     pub topics: Topics,
     /// `subscriptionGroup.json`.
     pub groups: Groups,
-    /// Changes on their way through the log of a DLedger group.
+    /// Changes that the DLedger group has not committed yet.
     pub uncommitted: UncommittedChanges,
-    /// Changes that administrators have asked for.
+    /// Latency of the admin requests that create topics and groups.
     pub creation_latency: CreationLatency,
-    /// Deletions of topics on their way through the log.
+    /// Topic deletions whose tombstones may not have been dispatched yet.
     pub tombstones: PendingTombstones,
 }
 
-/// What the writers of the metadata and configuration files ask the broker to do.
+/// An effect requested by the writers of the metadata and configuration files.
 #[derive(Debug)]
 pub enum MetadataEffect {
     /// Respond to a request.

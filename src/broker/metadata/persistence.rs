@@ -1,7 +1,8 @@
-//! When the JSON files of a broker are written, pure.
+//! Write scheduling for the broker's JSON metadata files. Does no I/O.
 //!
-//! Topics and groups are written as soon as they change, offsets at their intervals. One write per file is under way at
-//! a time; requests that changed a file are answered when the change is on disk, so that no acknowledged topic is lost.
+//! Topics and groups are written as soon as they change, offsets at their flush intervals. Each file has at most one
+//! write in progress. A request that changed a file gets its response once the change is on disk, so no acknowledged
+//! topic is lost.
 
 use std::collections::BTreeMap;
 
@@ -14,52 +15,54 @@ use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 
-/// A write that failed is tried again after this long.
+/// Delay before a failed write is retried.
 const RETRY_MILLIS: i64 = 1_000;
 
-/// The files' writes.
+/// The write state of all metadata files.
 #[derive(Debug, Default)]
 pub struct Persistence {
     files: BTreeMap<ConfigFile, WriteState>,
-    /// When the offsets of consumers were written last.
+    /// When the last write of the consumer offsets started.
     pub offsets_saved_at: Moment,
-    /// When those of delay levels were.
+    /// When the last write of the delay level offsets started.
     pub delays_saved_at: Moment,
-    /// A write has failed: none before then.
+    /// After a failed write, the earliest time for the next write.
     pub retry_at: Option<Moment>,
 }
 
 #[derive(Debug, Default)]
 struct WriteState {
     in_progress: bool,
-    /// The content under way failed or is outdated: write once more.
+    /// The last write failed, so the file must be written again.
     needs_retry: bool,
-    /// Answered when the write under way has ended.
+    /// Responses that wait for the current write.
     waiting: Vec<(RequestId, Command)>,
-    /// Answered when the write after it has ended.
+    /// Responses that wait for the next write.
     waiting_for_next_write: Vec<(RequestId, Command)>,
 }
 
 impl Persistence {
-    /// Nothing is being written.
+    /// Creates the state with no write in progress.
     #[must_use]
     pub fn new(now: Moment) -> Persistence {
         Persistence { offsets_saved_at: now, delays_saved_at: now, ..Persistence::default() }
     }
 
-    /// Changed consumer offsets are written now instead of after their interval.
+    /// Makes changed consumer offsets due for writing now, without waiting for their flush interval.
     pub fn save_offsets_now(&mut self, now: Moment, config: &Broker) {
         self.offsets_saved_at = now.plus(-millis(config.consumer_offset_flush_interval));
     }
 
-    /// Answers a request when the file's next write is on disk.
+    /// Holds a response until the file's next write is on disk.
     pub fn respond_after_next_write(&mut self, file: ConfigFile, to: RequestId, response: Command) {
         self.files.entry(file).or_default().waiting_for_next_write.push((to, response));
     }
 
-    /// Answers a request when every change of the file so far is on disk; gives the answer back when it is already. `dirty` says
-    /// whether there are changes that no write has taken up yet. No write is made for this, so requests that change nothing
-    /// cost none. While writes fail nothing waits for them: the failure is in the log, and messages are not its hostages.
+    /// Holds a response until all changes made to the file so far are on disk, or returns it if they already are.
+    /// `dirty` says whether there are changes that no write includes yet.
+    ///
+    /// This triggers no extra write, so requests that change nothing cost no I/O. While writes fail, the response is
+    /// returned immediately: the failure is logged, and it must not block messaging.
     pub fn respond_when_saved(
         &mut self,
         file: ConfigFile,
@@ -81,7 +84,7 @@ impl Persistence {
         None
     }
 
-    /// Whether a write of the file is under way, or is to be tried again.
+    /// Returns whether a write of the file is in progress, awaited or to be retried.
     #[must_use]
     pub fn is_writing(&self, file: ConfigFile) -> bool {
         self.files
@@ -89,7 +92,7 @@ impl Persistence {
             .is_some_and(|state| state.in_progress || state.needs_retry || !state.waiting_for_next_write.is_empty())
     }
 
-    /// A write has ended.
+    /// Responds to the requests that waited for the finished write, and schedules a retry if it failed.
     pub fn on_persisted(
         &mut self,
         now: Moment,
@@ -112,7 +115,7 @@ impl Persistence {
         }
     }
 
-    /// When an offset file is due or a failed write is tried again.
+    /// Returns the next time at which a write is due: an offsets flush, a write that a request waits for, or a retry.
     #[must_use]
     pub fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
         let offsets = offsets_dirty.then(|| self.offsets_saved_at.plus(millis(config.consumer_offset_flush_interval)));
@@ -123,7 +126,8 @@ impl Persistence {
         [offsets, delays, awaited, self.retry_at].into_iter().flatten().min()
     }
 
-    /// Whether a write of the file may start, given that its table changed or not.
+    /// Marks a write of the file as started if one is needed and none is in progress, and returns whether it did.
+    /// `dirty` says whether the table has changed.
     pub fn try_start_write(&mut self, file: ConfigFile, dirty: bool) -> bool {
         let state = self.files.entry(file).or_default();
         if state.in_progress || !(dirty || state.needs_retry || !state.waiting_for_next_write.is_empty()) {
@@ -136,7 +140,7 @@ impl Persistence {
     }
 }
 
-/// The JSON files of a broker's `config` folder.
+/// The JSON files in a broker's `config` directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfigFile {
     /// `topics.json`.
@@ -147,16 +151,16 @@ pub enum ConfigFile {
     ConsumerOffsets,
     /// `delayOffset.json`.
     DelayOffsets,
-    /// `lmqConsumerOffset.json`, with `enableLmq` in the place of `consumerOffset.json`.
+    /// `lmqConsumerOffset.json`, which replaces `consumerOffset.json` when `enableLmq` is set.
     LmqConsumerOffsets,
     /// `messageRequestMode.json`, once an operator has set a mode.
     RequestModes,
-    /// `consumerOrderInfo.json`, once somebody has popped.
+    /// `consumerOrderInfo.json`, once a consumer has used POP.
     OrderInfo,
 }
 
 impl ConfigFile {
-    /// Those of every broker, in the order they are loaded.
+    /// The files that every broker has, in the order in which they are loaded.
     pub const ALL: [ConfigFile; 4] =
         [ConfigFile::Topics, ConfigFile::Groups, ConfigFile::ConsumerOffsets, ConfigFile::DelayOffsets];
 
@@ -174,13 +178,13 @@ impl ConfigFile {
         }
     }
 
-    /// Where a broker keeps the offsets of its consumers (Java: `BrokerController.initialize`).
+    /// Returns the file that holds the consumer offsets with these options (Java: `BrokerController.initialize`).
     #[must_use]
     pub fn offsets(store: &StoreOptions) -> ConfigFile {
         if store.lmq { ConfigFile::LmqConsumerOffsets } else { ConfigFile::ConsumerOffsets }
     }
 
-    /// Whether it holds the offsets of consumers.
+    /// Returns whether the file holds consumer offsets.
     #[must_use]
     pub fn holds_offsets(self) -> bool {
         matches!(self, ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets)

@@ -1,4 +1,5 @@
-//! What the tables of topics and groups have in common: a version, a file, and changes that a DLedger group commits (`broker/ha/dledger/handler/metadata.rs`).
+//! Shared behaviour of the topic and group tables: a version, a file, and changes that a DLedger group commits
+//! (`broker/ha/dledger/handler/metadata.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,14 +9,15 @@ use crate::broker::engine::change_counter::ChangeCounter;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
-/// What became of a table so far.
+/// The version and change tracking of a table.
 #[derive(Debug)]
 pub struct VersionState<V> {
-    /// Java's version of it. Of a member of a DLedger group its state version is where the log goes on behind the newest change that is committed.
+    /// Java's `DataVersion`. In a DLedger group, its state version is the commit log offset at which the newest
+    /// committed change ends.
     pub version: DataVersion,
-    /// How often it has changed, and whether its file knows.
+    /// Counts the changes and tracks whether they have been saved to the file.
     pub changes: ChangeCounter,
-    /// What the group has not committed.
+    /// Changes that the DLedger group has not committed yet.
     pub undo_log: UndoLog<V>,
 }
 
@@ -30,14 +32,14 @@ impl<V> Default for VersionState<V> {
 }
 
 impl<V: Clone> VersionState<V> {
-    /// With the version that its file has.
+    /// Creates the state with the version that was read from the file.
     #[must_use]
     pub fn with_version(version: DataVersion) -> VersionState<V> {
         VersionState { version, ..VersionState::default() }
     }
 
-    /// Takes over the entries of a slave's table, if its version is newer, and returns how many differ. `describe_member` is where an entry repeats
-    /// its name; `insert` returns what it replaces.
+    /// Merges the entries of a slave's table and returns how many differed, or `None` if the slave's version is not
+    /// newer. `name_of` selects an entry's name field, and `insert` returns the entry that it replaced.
     pub fn restore_from_slave<C: PartialEq>(
         &mut self,
         (version, entries): (DataVersion, BTreeMap<String, C>),
@@ -59,24 +61,24 @@ impl<V: Clone> VersionState<V> {
     }
 }
 
-/// A table with its history.
+/// A versioned table of topics or groups.
 pub trait Table {
-    /// All that it holds of one name.
+    /// Everything that the table stores under one name.
     type Entry: Clone;
 
-    /// Its history.
+    /// Returns the table's version and change tracking.
     fn version_state(&self) -> &VersionState<Self::Entry>;
 
-    /// Its history.
+    /// Returns the table's version and change tracking for modification.
     fn version_state_mut(&mut self) -> &mut VersionState<Self::Entry>;
 
-    /// The entry of a name is that from now on, or none; returns the interned name, and what it was.
+    /// Sets the entry of `name`, or removes it if `entry` is `None`. Returns the interned name and the previous entry.
     fn set(&mut self, name: &str, entry: Option<Self::Entry>) -> (Arc<str>, Option<Self::Entry>);
 
-    /// Its version grows.
+    /// Advances the version after a change.
     fn mark_changed(&mut self, now: Millis);
 
-    /// The file's content, without what is not committed yet.
+    /// Returns the content of the table's file, without uncommitted changes.
     fn to_json(&self) -> Vec<u8>;
 
     /// Whether the file has to be written.
@@ -84,25 +86,26 @@ pub trait Table {
         self.version_state().changes.is_dirty()
     }
 
-    /// Changes since the start.
+    /// Returns the number of changes since startup.
     fn change_count(&self) -> u64 {
         self.version_state().changes.count()
     }
 
-    /// The content is about to be written.
+    /// Returns the content to write to the file, and records that a write has begun.
     fn begin_persist(&mut self) -> Vec<u8> {
         self.version_state_mut().changes.begin_save();
         self.to_json()
     }
 
-    /// From now on changes wait to be committed; of the log nothing behind `end` can be in the table.
+    /// Switches to DLedger mode, in which changes must be committed. Caps the committed position at `end`, because the
+    /// table cannot contain changes from beyond the end of the log.
     fn enable_undo_log(&mut self, end: PhysicalOffset) {
         let VersionState { undo_log, version, .. } = self.version_state_mut();
         undo_log.enable();
         version.state_version = version.state_version.min(end.0);
     }
 
-    /// All changes before this place of the log are in the table; 0 when none ever was.
+    /// Returns the commit log offset before which all changes are in the table, or 0 if no change was ever committed.
     fn committed_position(&self) -> PhysicalOffset {
         PhysicalOffset(self.version_state().version.state_version)
     }
@@ -112,13 +115,14 @@ pub trait Table {
         self.version_state().undo_log.is_fully_committed()
     }
 
-    /// The changes whose records are to be written now, oldest first.
+    /// Returns the changes that still have to be appended to the commit log, oldest first.
     fn take_unwritten(&mut self) -> Vec<EntryChange<Self::Entry>> {
         let undo_log = &mut self.version_state_mut().undo_log;
         if undo_log.has_unwritten() { undo_log.take_unwritten() } else { Vec::new() }
     }
 
-    /// A change that is committed, by the record that ends there: one that this table has not, or its oldest step.
+    /// Commits the change whose record ends at `end`. If `is_in_undo_log`, it is already applied and is the oldest
+    /// change in the undo log. Otherwise it is applied now.
     fn commit(
         &mut self,
         now: Millis,
@@ -139,14 +143,14 @@ pub trait Table {
         changes.record_change();
     }
 
-    /// A change whose record is in the log, and not known to be committed.
+    /// Applies a change whose record is in the commit log but is not known to be committed.
     fn apply_uncommitted(&mut self, now: Millis, name: &str, after: Option<Self::Entry>) {
         let (name, before) = self.set(name, after.clone());
         self.version_state_mut().undo_log.record_written(EntryChange { name, before, after });
         self.mark_changed(now);
     }
 
-    /// Takes the newest change back, which will not be committed here.
+    /// Reverts the newest change, because this broker will not see it committed.
     fn undo(&mut self, now: Millis) {
         if let Some(step) = self.version_state_mut().undo_log.undo() {
             self.set(&step.name, step.before);

@@ -1,4 +1,4 @@
-//! Deleting a topic or reducing its queues applies to its timers, delayed messages and open transactions.
+//! Tests of how deleting a topic or reducing its queues affects its timers, delayed messages and open transactions.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
@@ -32,7 +32,7 @@ fn send_pending_messages(bench: &mut Bench, names: &str) -> HalfReceipt {
     prepare(bench, &names[2..], &[])
 }
 
-/// A slave that has copied the log of `master`.
+/// Returns a slave that has replicated the log of `master`.
 fn slave_of(master: &Bench) -> Bench {
     let (mut slave, mut at) = (Bench::with(ACTING_MASTER_CONFIG), PhysicalOffset(0));
     slave.machine.store.follow_master();

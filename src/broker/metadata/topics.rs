@@ -16,21 +16,21 @@ use crate::protocol::json;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
-/// Topics per broker; names come from the network.
+/// Maximum number of topics per broker. A limit is needed because clients choose the names.
 pub const TOPICS_MAX: usize = 200_000;
 
-/// Queues of the dead letter topic of a group.
+/// Number of queues in a group's dead letter topic.
 const DEAD_LETTER_QUEUES: i32 = 1;
 
 /// All topics of a broker.
 #[derive(Debug, Default)]
 pub struct Topics {
-    /// Not in order: every send looks its topic up, and of ten thousand a tree compares fourteen.
+    /// A hash map, because every send looks up its topic and a tree of 10,000 topics would need 14 comparisons.
     table: HashMap<Arc<str>, Arc<TopicConfig>>,
     system: Vec<Arc<str>>,
-    history: VersionState<Arc<TopicConfig>>,
+    versioning: VersionState<Arc<TopicConfig>>,
     is_registered: bool,
-    /// The version is the master's; what this broker does itself does not count.
+    /// Whether the version comes from the master, in which case local changes do not advance it.
     follows_master: bool,
 }
 
@@ -43,23 +43,23 @@ struct TopicsFile {
 }
 
 impl Topics {
-    /// Whether `topics.json` can be read.
+    /// Checks that `content` is a valid `topics.json`.
     ///
     /// # Errors
-    /// When it is not such JSON.
+    /// The content is not JSON of the expected shape.
     pub fn validate_json(content: &[u8]) -> Result<(), json::JsonError> {
         json::from_java::<TopicsFile>(content).map(drop)
     }
 
-    /// Reads `topics.json` as Java or we wrote it, and adds the system topics that are missing.
+    /// Parses a `topics.json` written by Java or mqcontainer, and adds missing system topics.
     ///
     /// # Errors
-    /// When it is not such JSON.
+    /// The content is not JSON of the expected shape.
     pub fn load(content: Option<&[u8]>, config: &Broker, now: Millis) -> Result<Topics, json::JsonError> {
         let file: TopicsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let follows_master = config.role == Role::Slave || config.dledger.is_some();
         let mut topics =
-            Topics { history: VersionState::with_version(file.data_version), follows_master, ..Topics::default() };
+            Topics { versioning: VersionState::with_version(file.data_version), follows_master, ..Topics::default() };
         for (name, mut topic) in file.topic_config_table {
             topic.topic_name.clone_from(&name);
             topics.table.insert(name.into(), Arc::new(topic));
@@ -76,12 +76,12 @@ impl Topics {
         Ok(topics)
     }
 
-    /// Whether something changed since the last call that NameServers should know.
+    /// Returns whether the table has changed since the last call and must be registered with the NameServers again.
     pub fn take_needs_registration(&mut self) -> bool {
         !std::mem::replace(&mut self.is_registered, true)
     }
 
-    /// What is registered at NameServers: each topic with no more rights than the broker itself has.
+    /// Returns the table to register with the NameServers. Each topic's permissions are limited to the broker's.
     #[must_use]
     pub fn registration_table(&self, broker_perm: i32) -> TopicConfigTable {
         let with_broker_perm = |topic: &Arc<TopicConfig>| {
@@ -91,37 +91,40 @@ impl Topics {
             }
             topic
         };
-        // An older release may have left a retry topic with a longer name, for which older NameServers refuse the whole broker.
+        // An older release may have left a retry topic with an overlong name. Omit it, or older NameServers reject the
+        // whole registration.
         let routable = self.table.iter().filter(|(name, _)| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);
-        // NameServers take a state version for a term, and forget a broker whose id comes with a smaller one from elsewhere.
-        let state_version = if self.history.undo_log.is_enabled() { 0 } else { self.history.version.state_version };
+        // DLedger members report 0. NameServers treat the state version as a term, and drop a broker whose id registers
+        // from another address with a smaller one.
+        let state_version =
+            if self.versioning.undo_log.is_enabled() { 0 } else { self.versioning.version.state_version };
         TopicConfigTable {
-            data_version: DataVersion { state_version, ..self.history.version },
+            data_version: DataVersion { state_version, ..self.versioning.version },
             topic_config_table: routable.map(|(name, topic)| (name.to_string(), with_broker_perm(topic))).collect(),
         }
     }
 
-    /// A topic with its interned name.
+    /// Returns a topic with its interned name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<TopicConfig>)> {
         self.table.get_key_value(name)
     }
 
-    /// All topics by name.
+    /// Iterates over all topics in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<TopicConfig>)> {
         let mut topics: Vec<_> = self.table.iter().collect();
         topics.sort_by_key(|(name, _)| *name);
         topics.into_iter()
     }
 
-    /// All topics by name, as they are without the changes that are not committed yet.
+    /// Returns all topics in name order, without uncommitted changes.
     #[must_use]
     pub fn committed(&self) -> Vec<(&Arc<str>, &Arc<TopicConfig>)> {
-        if self.history.undo_log.is_fully_committed() {
+        if self.versioning.undo_log.is_fully_committed() {
             return self.iter().collect();
         }
         let mut topics: BTreeMap<&Arc<str>, &Arc<TopicConfig>> = self.table.iter().collect();
-        for EntryChange { name, before, .. } in self.history.undo_log.uncommitted() {
+        for EntryChange { name, before, .. } in self.versioning.undo_log.uncommitted() {
             match before {
                 Some(topic) => topics.insert(name, topic),
                 None => topics.remove(name),
@@ -130,24 +133,24 @@ impl Topics {
         topics.into_iter().collect()
     }
 
-    /// All names, in no order.
+    /// Iterates over all topic names in arbitrary order.
     pub fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.table.keys()
     }
 
-    /// How many there are.
+    /// Returns the number of topics.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// Whether there is none (there never is: system topics are always there).
+    /// Returns whether the table is empty. A loaded table never is, because it has the system topics.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.table.is_empty()
     }
 
-    /// Names of the topics that the broker made for itself.
+    /// Returns the names of the system topics that the broker creates at startup.
     #[must_use]
     pub fn system(&self) -> &[Arc<str>] {
         &self.system
@@ -156,11 +159,11 @@ impl Topics {
     /// The table's version.
     #[must_use]
     pub fn version(&self) -> &DataVersion {
-        &self.history.version
+        &self.versioning.version
     }
 
-    /// Creates a topic that a producer sends to, after `default_topic` when that one has the inherit bit
-    /// (`createTopicInSendMessageMethod`). `None` when it may not be created.
+    /// Creates a topic for a producer's send, using `default_topic` as the template if it has the inherit permission
+    /// (`createTopicInSendMessageMethod`). Returns `None` if the topic may not be created.
     pub fn create_from_default(
         &mut self,
         now: Millis,
@@ -186,8 +189,8 @@ impl Topics {
         Some(self.put(now, topic))
     }
 
-    /// The retry or dead letter topic of a group (`createTopicInSendMessageBackMethod`); made when it is missing.
-    /// None when the table is full, or when the name is too long for a record and for a route.
+    /// Returns a retry or dead letter topic, creating it if it is missing (`createTopicInSendMessageBackMethod`).
+    /// Returns `None` if the table is full or the name is too long for a record and a route.
     pub fn get_or_create(
         &mut self,
         now: Millis,
@@ -217,7 +220,7 @@ impl Topics {
         self.get(name).map(|(name, topic)| (Arc::clone(name), Arc::clone(topic)))
     }
 
-    /// The dead letter topic of a group.
+    /// Returns the dead letter topic of a group, creating it if it is missing.
     pub fn get_or_create_dead_letter(&mut self, now: Millis, group: &str) -> Option<(Arc<str>, Arc<TopicConfig>)> {
         self.get_or_create(now, &topic_name::dlq_topic(group), DEAD_LETTER_QUEUES, false, 0)
     }
@@ -232,19 +235,19 @@ impl Topics {
         name
     }
 
-    /// Deletes a topic; `false` when there is none.
+    /// Deletes a topic. Returns `false` if it did not exist.
     pub fn remove(&mut self, now: Millis, name: &str) -> bool {
         let before = self.table.remove(name);
         let removed = before.is_some();
-        self.history.undo_log.record(EntryChange { name: name.into(), before, after: None });
+        self.versioning.undo_log.record(EntryChange { name: name.into(), before, after: None });
         if removed {
             self.mark_changed(now);
         }
         removed
     }
 
-    /// Takes the table of the master over and returns the topics that are there no more. A table without topics, which no
-    /// broker has, changes nothing; one that is older than this one deletes nothing, because its master has lost something.
+    /// Adopts the master's table and returns the topics that were removed. An empty table is ignored, because no broker
+    /// has one. A table older than this one deletes nothing, because its master has lost changes.
     pub fn adopt_from_master(&mut self, master: TopicConfigTable) -> Vec<Arc<str>> {
         let TopicConfigTable { data_version, topic_config_table } = master;
         if topic_config_table.is_empty() {
@@ -253,8 +256,9 @@ impl Topics {
         let is_removed = |name: &Arc<str>| {
             !topic_config_table.contains_key(&**name) && !self.system.iter().any(|system_topic| system_topic == name)
         };
-        // Of a group's tables the owner has compared how much of the log they hold; the rest of a version is a member's own.
-        let is_older = !self.history.undo_log.is_enabled() && data_version < self.history.version;
+        // In a DLedger group, the caller has already compared the tables' committed positions. The rest of the version
+        // is local to each member and cannot be compared.
+        let is_older = !self.versioning.undo_log.is_enabled() && data_version < self.versioning.version;
         let removed: Vec<Arc<str>> = match is_older {
             true => Vec::new(),
             false => self.table.keys().filter(|name| is_removed(name)).cloned().collect(),
@@ -267,44 +271,45 @@ impl Topics {
             let interned = self.table.get_key_value(name.as_str()).map(|(name, _)| Arc::clone(name));
             self.table.insert(interned.unwrap_or_else(|| name.into()), Arc::new(topic));
         }
-        self.history.version = data_version;
-        self.history.changes.record_change();
+        self.versioning.version = data_version;
+        self.versioning.changes.record_change();
         self.is_registered = false;
         removed
     }
 
-    /// Takes over what a slave has of a newer version of this table: this master has lost it. Nothing is deleted. Returns how many topics differ.
+    /// Merges a slave's table if its version is newer, which means that this master has lost changes. Deletes nothing.
+    /// Returns the number of topics that differed.
     pub fn restore_from_slave(&mut self, version: DataVersion, topics: BTreeMap<String, TopicConfig>) -> usize {
         let insert = |name, topic| self.table.insert(name, topic);
-        let restored = self.history.restore_from_slave((version, topics), |topic| &mut topic.topic_name, insert);
+        let restored = self.versioning.restore_from_slave((version, topics), |topic| &mut topic.topic_name, insert);
         self.is_registered &= restored.is_none();
         restored.unwrap_or(0)
     }
 
-    /// The table is that of the master of this epoch: NameServers prefer it to that of an earlier one.
+    /// Marks the table as that of the master of `epoch`. NameServers prefer it to a table from an earlier epoch.
     pub fn become_master(&mut self, now: Millis, epoch: i64) {
-        (self.follows_master, self.history.version.state_version) = (false, epoch);
+        (self.follows_master, self.versioning.version.state_version) = (false, epoch);
         self.mark_changed(now);
     }
 
-    /// The table is a slave's again.
+    /// Makes the table's version follow the master's again.
     pub fn become_slave(&mut self) {
         self.follows_master = true;
     }
 
-    /// The broker's rights changed: NameServers have to be told, with a new version.
+    /// Advances the version so that the NameServers learn of a change in the broker's permissions.
     pub fn bump_version(&mut self, now: Millis) {
         self.mark_changed(now);
     }
 
     fn put_interned(&mut self, name: Arc<str>, topic: TopicConfig, now: Millis) {
         let is_unchanged = self.table.get(&name).is_some_and(|old| **old == topic);
-        if is_unchanged && !self.history.undo_log.is_enabled() {
+        if is_unchanged && !self.versioning.undo_log.is_enabled() {
             return;
         }
         let topic = Arc::new(topic);
         let before = self.table.insert(Arc::clone(&name), Arc::clone(&topic));
-        self.history.undo_log.record(EntryChange { name, before, after: Some(topic) });
+        self.versioning.undo_log.record(EntryChange { name, before, after: Some(topic) });
         if !is_unchanged {
             self.mark_changed(now);
         }
@@ -315,27 +320,27 @@ impl Table for Topics {
     type Entry = Arc<TopicConfig>;
 
     fn version_state(&self) -> &VersionState<Arc<TopicConfig>> {
-        &self.history
+        &self.versioning
     }
 
     fn version_state_mut(&mut self) -> &mut VersionState<Arc<TopicConfig>> {
-        &mut self.history
+        &mut self.versioning
     }
 
     fn mark_changed(&mut self, now: Millis) {
-        let has_undo_log = self.history.undo_log.is_enabled();
+        let has_undo_log = self.versioning.undo_log.is_enabled();
         if !self.follows_master || has_undo_log {
-            self.history.version.next(now, self.history.version.state_version);
+            self.versioning.version.next(now, self.versioning.version.state_version);
         }
-        // The file has what is committed.
-        self.history.changes.record_change_if(!has_undo_log);
+        // The file holds only committed changes, so with an undo log it becomes dirty at commit time instead.
+        self.versioning.changes.record_change_if(!has_undo_log);
         self.is_registered = false;
     }
 
     fn to_json(&self) -> Vec<u8> {
         let topics = self.committed().into_iter();
         json::to_java(&TopicsFile {
-            data_version: self.history.version,
+            data_version: self.versioning.version,
             topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect(),
         })
     }
@@ -350,20 +355,20 @@ impl Table for Topics {
     }
 }
 
-/// A topic that a producer asks for by sending to it.
+/// A topic to be created automatically because a producer sends to it.
 #[derive(Clone, Copy, Debug)]
 pub struct NewTopic<'a> {
-    /// Its name.
+    /// The topic's name.
     pub topic: &'a str,
-    /// The topic it is made after, `TBW102` as a rule.
+    /// The template topic, usually `TBW102`.
     pub default_topic: &'a str,
-    /// Queues wanted.
+    /// The requested number of queues.
     pub queues: i32,
     /// `topicSysFlag`.
     pub sys_flag: i32,
 }
 
-/// The topics every Java 5.5.0 broker makes at start (`TopicConfigManager.init`).
+/// Returns the topics that every Java 5.5.0 broker creates at startup (`TopicConfigManager.init`).
 fn system_topics(config: &Broker) -> Vec<TopicConfig> {
     let topic = |name: &str, queues: i32, perm: i32| TopicConfig {
         topic_name: name.to_owned(),
@@ -416,7 +421,7 @@ mod tests {
         topics
     }
 
-    /// Queues in the table, in its file, and how much of the log the file holds.
+    /// Asserts the queue count of topic `t` in memory and in the file, and the file's committed position.
     fn check(topics: &Topics, present: Option<i32>, committed: Option<i32>, position: i64) {
         let file: TopicsFile = json::from_java(&topics.to_json()).unwrap();
         let actual = (
@@ -430,7 +435,7 @@ mod tests {
     #[test]
     fn file_of_a_dledger_member_holds_only_committed_changes() {
         let mut topics = dledger_topics();
-        let take_dirty = |topics: &mut Topics| std::mem::take(&mut topics.history.changes).is_dirty();
+        let take_dirty = |topics: &mut Topics| std::mem::take(&mut topics.versioning.changes).is_dirty();
         take_dirty(&mut topics);
         topics.put(START, topic(1));
         topics.put(START, topic(2));
@@ -445,7 +450,7 @@ mod tests {
         check(&topics, Some(2), Some(1), 100);
         topics.undo(START);
         check(&topics, Some(1), Some(1), 100);
-        // Of another leader.
+        // A change made by another leader.
         topics.commit(START, PhysicalOffset(200), "t", None, false);
         check(&topics, None, None, 200);
         topics.apply_uncommitted(START, "t", Some(topic(3).into()));

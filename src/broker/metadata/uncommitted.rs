@@ -1,4 +1,5 @@
-//! Changes of topics and groups that a DLedger group has not committed, or that no file has yet. What they mean: `broker/ha/dledger/handler/metadata.rs`.
+//! Tracking of topic and group changes that a DLedger group has not committed or that are not saved to a file yet. The
+//! protocol is described in `broker/ha/dledger/handler/metadata.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,45 +9,46 @@ use crate::broker::metadata::persistence::ConfigFile;
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 
-/// Changes that may wait to be committed, as many as messages.
+/// Maximum number of uncommitted changes. It equals the limit for uncommitted messages.
 const CHANGES_MAX: usize = 10_000;
 
-/// A change whose record is written, or about to be.
+/// An uncommitted change whose record is in the commit log or about to be appended.
 #[derive(Debug)]
 pub struct PendingChange {
     pub(in crate::broker) sequence: u64,
     pub(in crate::broker) is_topic: bool,
     pub(in crate::broker) deleted_topic: Option<Arc<str>>,
-    /// Where its record starts; none until it is in the log.
+    /// The commit log offset of the change's record; `None` until it is appended.
     pub(in crate::broker) record_offset: Option<PhysicalOffset>,
 }
 
-/// Changes that the file of a table does not have.
+/// Commit log offsets of the oldest changes that a table's file does not contain yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnsavedChanges {
-    /// The oldest since a write of the file began.
+    /// The oldest change made since the last write of the file began.
     pub(in crate::broker) oldest_unwritten: Option<PhysicalOffset>,
-    /// The oldest before that, while the write runs.
+    /// The oldest change that the write in progress is saving.
     pub(in crate::broker) oldest_in_write: Option<PhysicalOffset>,
 }
 
-/// What a member knows of the changes of its group's tables besides the tables.
+/// A DLedger member's bookkeeping for changes to the topic and group tables.
 #[derive(Debug, Default)]
 pub struct UncommittedChanges {
-    /// Answers for the changes of the event that is being handled.
+    /// Responses that wait for the changes made by the current event to be committed.
     pub(in crate::broker) responses: Vec<(RequestId, Command)>,
     pub(in crate::broker) next_sequence: u64,
     /// Changes that are not committed, in log order.
     pub(in crate::broker) pending: VecDeque<PendingChange>,
-    /// Topics that take no message before the log is dispatched up to there.
+    /// Topics being deleted. Each accepts no messages until the log is dispatched up to the given offset.
     pub(in crate::broker) being_deleted: BTreeMap<Arc<str>, PhysicalOffset>,
-    /// The directory was a master's: messages before this place may have a topic that no table knows.
+    /// The end of the log inherited from a non-DLedger master. Earlier messages may belong to topics that are in no
+    /// table.
     pub(in crate::broker) inherited_log_end: Option<PhysicalOffset>,
-    /// Topics that were deleted since: messages of them from before that are dispatched later make none again.
+    /// Inherited topics that have since been deleted. Dispatching their old messages must not recreate them.
     pub(in crate::broker) deleted_inherited_topics: BTreeSet<Arc<str>>,
     pub(in crate::broker) unsaved_topics: UnsavedChanges,
     pub(in crate::broker) unsaved_groups: UnsavedChanges,
-    /// Tables that were copied from a leader in this life.
+    /// Tables that were copied from a leader since this broker started.
     pub(in crate::broker) copied: BTreeSet<ConfigFile>,
 }
 
@@ -73,31 +75,31 @@ impl UnsavedChanges {
 }
 
 impl UncommittedChanges {
-    /// Whether so many changes wait to be committed that no more are made.
+    /// Returns whether the limit of uncommitted changes is reached, so that no more may be made.
     pub fn is_full(&self) -> bool {
         self.pending.len() >= CHANGES_MAX
     }
 
-    /// Somebody waits for the changes of this event.
+    /// Holds a response until the changes made by the current event are committed.
     pub fn defer_response(&mut self, to: RequestId, response: Command) {
         self.responses.push((to, response));
     }
 
-    /// The write of a table's file begins.
+    /// Records that a write of a table's file has started.
     pub fn on_write_started(&mut self, file: ConfigFile) {
         if let Some(unsaved) = self.unsaved_mut(file) {
             unsaved.on_write_started();
         }
     }
 
-    /// It has ended.
+    /// Records that a write of a table's file has finished. If it failed, its changes remain unsaved.
     pub fn on_write_finished(&mut self, file: ConfigFile, is_saved: bool) {
         if let Some(unsaved) = self.unsaved_mut(file) {
             unsaved.on_write_finished(is_saved);
         }
     }
 
-    /// A leader's table is this member's now.
+    /// Records that this member has adopted a leader's copy of the table.
     pub fn copied(&mut self, file: ConfigFile) {
         self.copied.insert(file);
     }

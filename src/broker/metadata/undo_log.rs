@@ -1,31 +1,32 @@
-//! Changes of a table that the DLedger group has not committed yet: how to take them back, and what is left of the table without them.
+//! Undo log of the table changes that the DLedger group has not committed yet. It is used to revert them and to
+//! reconstruct the committed table.
 //!
 //! ```text
-//! table of the leader  = what is committed + its steps, oldest first
-//! step: begun -> taken (its record is on the way into the log) -> settled (committed and dispatched) | undone
+//! leader's table = committed table + the changes in the undo log, oldest first
+//! change: recorded -> taken (being appended to the commit log) -> committed and dispatched | undone
 //! ```
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// One entry of a table became another one; none where there is no entry.
+/// A change of one table entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryChange<V> {
     /// The entry's name.
     pub name: Arc<str>,
-    /// What it was.
+    /// The entry before the change; `None` if it did not exist.
     pub before: Option<V>,
-    /// What it is.
+    /// The entry after the change; `None` if it was deleted.
     pub after: Option<V>,
 }
 
-/// The steps of one table, in the order of their records.
+/// The uncommitted changes of one table, in commit log order.
 #[derive(Debug)]
 pub struct UndoLog<V> {
-    /// Only a member that leads its group keeps one.
+    /// Whether changes are recorded. Only the leader of a DLedger group needs this.
     is_enabled: bool,
     changes: VecDeque<EntryChange<V>>,
-    /// How many of the newest are not taken yet.
+    /// Number of newest changes that `take_unwritten` has not returned yet.
     unwritten: usize,
 }
 
@@ -36,18 +37,18 @@ impl<V> Default for UndoLog<V> {
 }
 
 impl<V: Clone> UndoLog<V> {
-    /// From now on changes are kept.
+    /// Starts recording changes.
     pub fn enable(&mut self) {
         self.is_enabled = true;
     }
 
-    /// Whether changes are kept.
+    /// Returns whether changes are recorded.
     #[must_use]
     pub fn is_enabled(&self) -> bool {
         self.is_enabled
     }
 
-    /// The entry has changed, or was written as it was.
+    /// Records a change, even one that leaves the entry as it was. Does nothing unless the undo log is enabled.
     pub fn record(&mut self, change: EntryChange<V>) {
         if self.is_enabled {
             self.changes.push_back(change);
@@ -55,41 +56,42 @@ impl<V: Clone> UndoLog<V> {
         }
     }
 
-    /// A step whose record is in the log already.
+    /// Records a change whose record is already in the commit log.
     pub fn record_written(&mut self, change: EntryChange<V>) {
-        assert!(self.unwritten == 0, "steps are in the order of their records");
+        assert!(self.unwritten == 0, "changes must be recorded in commit log order");
         self.changes.push_back(change);
     }
 
-    /// Whether a record is to be written.
+    /// Returns whether a change still has to be appended to the commit log.
     #[must_use]
     pub fn has_unwritten(&self) -> bool {
         self.unwritten > 0
     }
 
-    /// The steps whose records are to be written now, oldest first.
+    /// Returns the changes that still have to be appended, oldest first, and marks them as written.
     pub fn take_unwritten(&mut self) -> Vec<EntryChange<V>> {
         let first = self.changes.len() - std::mem::take(&mut self.unwritten);
         self.changes.iter().skip(first).cloned().collect()
     }
 
-    /// The oldest step is committed.
+    /// Drops the oldest change because it has been committed.
     pub fn commit_oldest(&mut self) {
         self.changes.pop_front();
     }
 
-    /// The newest step never was: what the entry is to be again.
+    /// Removes and returns the newest change, so that the caller can restore the previous entry.
     pub fn undo(&mut self) -> Option<EntryChange<V>> {
         self.unwritten = self.unwritten.saturating_sub(1);
         self.changes.pop_back()
     }
 
-    /// Steps that are not settled, newest first: to take them back from a copy of the table.
+    /// Iterates over the uncommitted changes, newest first, which is the order for reverting them on a copy of the
+    /// table.
     pub fn uncommitted(&self) -> impl Iterator<Item = &EntryChange<V>> {
         self.changes.iter().rev()
     }
 
-    /// Whether there are any.
+    /// Returns whether no uncommitted changes remain.
     #[must_use]
     pub fn is_fully_committed(&self) -> bool {
         self.changes.is_empty()
@@ -108,7 +110,7 @@ mod tests {
     fn changes_are_written_once_committed_oldest_first_and_undone_newest_first() {
         let mut undo_log = UndoLog::default();
         undo_log.record(change("a", None, Some(1)));
-        assert!(undo_log.is_fully_committed(), "nobody keeps it");
+        assert!(undo_log.is_fully_committed(), "a disabled undo log records nothing");
         undo_log.enable();
         undo_log.record(change("a", None, Some(1)));
         undo_log.record(change("a", Some(1), Some(2)));

@@ -1,5 +1,5 @@
-//! A broker's figures for those who watch it: asked of its owner task piece by piece, and kept until there are newer ones, so that a broker
-//! that is held up holds up nobody who asks.
+//! Collection of a broker's metrics. The collector requests them from the broker's actor in chunks and caches the
+//! latest snapshot, so a stalled broker does not block a scrape.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,22 +18,23 @@ use crate::broker::offsets::TopicGroup;
 use crate::broker::runtime::handle::{Control, Handle};
 use crate::broker::runtime::readers::Readers;
 
-/// Who asks waits no longer than this for new figures: a Prometheus may wait for one second, for all brokers together.
+/// How long a caller waits for a new snapshot. Prometheus may allow only one second for all brokers together.
 const COLLECT_TIMEOUT: Duration = Duration::from_millis(750);
 
-/// They wait so many times as long for the first: one with thousands of topics on a busy machine needs it, and there are no others to show.
+/// The first snapshot may take this many timeouts, because there is no cached one to fall back on. A broker with
+/// thousands of topics on a busy machine needs that long.
 const FIRST_COLLECT_ATTEMPTS: usize = 8;
 
-/// A broker that has done nothing for so long is held up by its disk: an idle one looks around once a second.
+/// A broker that has started no turn for this long is blocked on its disk. Even an idle one has a turn every second.
 const STALLED_AFTER: Duration = Duration::from_millis(1_500);
 
-/// Pairs of topic and group whose ages are read from the disk in one job of the I/O pool.
+/// Maximum number of topic-group pairs whose message ages are read from disk in one I/O pool job.
 const COLD_READ_BATCH_MAX: usize = 16;
 
-/// What was seen last.
+/// The latest snapshot of a broker, and the lock that allows one collection at a time.
 #[derive(Default)]
 pub(crate) struct MetricsCollector {
-    /// Who holds this asks the broker.
+    /// The pairs that have their own lag series. Holding this lock grants the right to run a collection.
     slots: Arc<Mutex<SeriesSlots>>,
     latest: watch::Sender<LatestSnapshot>,
 }
@@ -41,26 +42,26 @@ pub(crate) struct MetricsCollector {
 #[derive(Clone, Default)]
 struct LatestSnapshot {
     snapshot: Option<Arc<Snapshot>>,
-    /// How often the broker was asked, with or without an answer.
+    /// Number of finished collections, whether or not they succeeded.
     collections: u64,
 }
 
-/// How a look at a broker begins.
+/// The actor's response to the first request of a collection.
 pub(crate) struct SnapshotStart {
     pub(crate) snapshot: Snapshot,
     pub(crate) cursor: SnapshotCursor,
-    /// Pairs of topic and group with offsets.
+    /// Number of topic-group pairs that have consumer offsets.
     pub(crate) pairs: usize,
     pub(crate) readers: Readers,
 }
 
 impl Handle {
-    /// The broker's figures now; `None` when it has ended.
+    /// Collects a new snapshot. Returns `None` if the broker has stopped.
     pub async fn snapshot(&self) -> Option<Arc<Snapshot>> {
         self.collect_and_publish(Arc::clone(&self.collector.slots).lock_owned().await).await
     }
 
-    /// The broker's figures now, or if it takes too long to give them those it gave last.
+    /// Returns a new snapshot, or the previous one if collecting takes too long.
     pub async fn metrics(&self, env: &Env) -> Option<Arc<Snapshot>> {
         let mut latest = self.collector.latest.subscribe();
         let collections_before = latest.borrow().collections;
@@ -73,23 +74,23 @@ impl Handle {
             if self.stages().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
                 break;
             }
-            let collections_before = tokio::time::timeout(
+            let waited = tokio::time::timeout(
                 COLLECT_TIMEOUT,
                 latest.wait_for(|latest| latest.collections > collections_before),
             )
             .await;
-            if collections_before.is_ok() || !is_first {
+            if waited.is_ok() || !is_first {
                 break;
             }
         }
         latest.borrow().snapshot.clone()
     }
 
-    /// Asks the broker for everything.
+    /// Collects a complete snapshot and publishes it as the latest one.
     async fn collect_and_publish(&self, mut slots: tokio::sync::OwnedMutexGuard<SeriesSlots>) -> Option<Arc<Snapshot>> {
         let snapshot = self.collect(&mut slots).await;
         self.collector.latest.send_modify(|latest| {
-            // Whoever sees the new count must be able to ask again.
+            // Unlock first, so that a caller that sees the new count can start another collection.
             drop(slots);
             latest.collections += 1;
             latest.snapshot.clone_from(&snapshot);
@@ -113,7 +114,7 @@ impl Handle {
         let (mut snapshot, cold) = builder.finish();
         let is_oldest_cold = snapshot.store.earliest_store_time.is_none() && snapshot.store.log_bytes > 0;
         if !cold.is_empty() || is_oldest_cold {
-            // They are read from the disk, which may take its time.
+            // Reading the missing times from disk may be slow, so publish the snapshot without them first.
             self.collector.latest.send_modify(|latest| latest.snapshot = Some(Arc::new(snapshot.clone())));
             read_ages(&mut snapshot.lags, cold, now, &readers).await;
         }
@@ -125,13 +126,13 @@ impl Handle {
     }
 }
 
-/// The pieces of a look, put together beside the broker's owner task.
+/// Assembles the chunks of one collection into a snapshot, outside the broker's actor.
 pub(crate) struct SnapshotBuilder<'a> {
     snapshot: Snapshot,
     lags: LagAggregator<'a>,
     /// Whether every pair of topic and group may have series of its own.
     all_pairs_fit: bool,
-    /// Lite topics are too many for series of their own: their sums, by parent and group.
+    /// Lag of lite topics, summed by parent topic and group, because there are too many to give each its own series.
     lite_sums: BTreeMap<TopicGroup, GroupLag>,
     cold: Vec<GroupProgress>,
 }
@@ -168,7 +169,7 @@ impl<'a> SnapshotBuilder<'a> {
         }
     }
 
-    /// Everything, and whose ages are on the disk only.
+    /// Returns the snapshot, and the pairs whose message ages must still be read from disk.
     pub(crate) fn finish(mut self) -> (Snapshot, Vec<GroupProgress>) {
         self.snapshot.incoming.sort_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
         self.lite_sums.into_values().for_each(|sum| self.lags.add(sum, true));
@@ -185,7 +186,7 @@ async fn read_ages(lags: &mut [GroupLag], mut cold: Vec<GroupProgress>, now: Mil
             let ages = batch.iter().map(|progress| progress.lag(view, now, ReadMode::Blocking).0);
             Ok(ages.collect::<Vec<_>>())
         });
-        // The pool is full, or the broker stops: they are read the next time.
+        // The pool is full or the broker is stopping. The next collection reads these ages.
         let Ok(read) = read.await else { return };
         for read in read {
             if let Some(lag) = find_series(lags, &read) {

@@ -33,14 +33,15 @@ use crate::protocol::pop::Source;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::{lite, topic_name};
 
-/// Topics, groups, or pairs of both in one piece: what the owner task does for it takes less than a turn with a few sends.
+/// Maximum number of topics, groups or topic-group pairs per chunk. Building a chunk then costs the actor less than a
+/// turn with a few sends.
 const CHUNK_SIZE_MAX: usize = 128;
 
-/// The attribute of a topic that says what is stored in it.
+/// The topic attribute that declares the topic's message type.
 const MESSAGE_TYPE: &str = "message.type";
 
 impl Core {
-    /// The broker's figures now, without those of topics and groups, and where they begin.
+    /// Returns the broker-wide metrics, and a cursor for fetching the per-topic and per-group metrics in chunks.
     #[must_use]
     pub fn begin_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let now = now.wall;
@@ -98,7 +99,7 @@ impl Core {
         (snapshot, cursor)
     }
 
-    /// The next piece, and where the one behind it begins; none after the last.
+    /// Returns the chunk at `cursor` and the cursor of the next chunk, or `None` if this was the last.
     #[must_use]
     pub fn next_chunk(&mut self, cursor: SnapshotCursor) -> (SnapshotChunk, Option<SnapshotCursor>) {
         let mut chunk = SnapshotChunk::default();
@@ -129,7 +130,8 @@ impl Core {
         (chunk, Some(next))
     }
 
-    /// How far the groups behind `after` have come, by what they have committed.
+    /// Collects the progress of the next pairs after `after` that have committed offsets. Returns the last pair
+    /// visited.
     fn collect_progress(
         &mut self,
         after: Option<&TopicGroup>,
@@ -142,7 +144,8 @@ impl Core {
         for (pair, committed, delivered) in self.consumption.offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(pair.clone());
             let group = self.clients.consumers.last_known(&pair.group);
-            // Who consumes other topics now has left this one. A consumer that is told its queues subscribes to nothing.
+            // A group that now subscribes only to other topics has left this one. An empty subscription list does not
+            // count, because a consumer with manually assigned queues subscribes to nothing.
             let has_left = group.is_some_and(|group| {
                 let topic = Source::popped_topic(lite::topic_of(&pair.topic), &pair.group);
                 !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
@@ -155,7 +158,8 @@ impl Core {
         last
     }
 
-    /// The groups behind `after`: their consumers, and how far they have come in topics of which they have committed nothing.
+    /// Collects the connections of the next groups after `after`, and their progress in topics without committed
+    /// offsets. Returns the last group visited.
     fn collect_consumers(&mut self, after: Option<&Arc<str>>, chunk: &mut SnapshotChunk) -> Option<Arc<str>> {
         let mut last = None;
         for (name, group) in self.clients.consumers.last_known_after(after).take(CHUNK_SIZE_MAX) {
@@ -189,7 +193,7 @@ impl Core {
             return None;
         }
         let default_offset = match group {
-            // Its members keep their offsets themselves, and some that pull do.
+            // Broadcasting consumers store their own offsets, and so do some pull consumers.
             Some(group) if group.message_model == MessageModel::Broadcasting => DefaultOffset::End,
             Some(group) if group.consume_type == ConsumeType::ConsumeActively => DefaultOffset::Delivered,
             _ => DefaultOffset::Start,
@@ -215,15 +219,15 @@ impl Core {
 }
 
 impl Leadership {
-    /// Whether the lag of consumers is told here: where they consume. That is one broker of a group; a copy tells it only while its master is
-    /// away.
+    /// Returns whether this broker reports consumer lag. Only the replica that serves consumers does, so a slave
+    /// reports it only while its master is unreachable.
     fn reports_lag(&self, turn: &Turn) -> bool {
         self.is_delivering(turn)
             || turn.is_slave() && self.log.member.is_none() && self.upstream_status() == UpstreamStatus::Unreachable
     }
 }
 
-/// Pairs of topic and group with offsets.
+/// Returns the number of topic-group pairs that have consumer offsets.
 pub(crate) fn topic_group_count(consumption: &Consumption) -> usize {
     consumption.offsets.pair_count()
 }
@@ -232,7 +236,8 @@ fn is_system(catalogue: &Catalogue, topic: &str, group: &str) -> bool {
     catalogue.is_system_topic(topic) || is_system_group(group)
 }
 
-/// Its first messages are to be seen as a growth from 0. When there are more topics than places, these are for topics that hold messages.
+/// Creates a topic's series at 0, so that its first messages show as an increase. If there are more topics than series
+/// slots, only topics that hold messages get one.
 fn preregister_topic(catalogue: &Catalogue, stats: &mut Stats, turn: &Turn, topic: &Arc<str>) {
     let Some((topic, config)) = catalogue.topics.get(topic) else { return };
     let (all_fit, view) = (catalogue.topics.len() <= TOPIC_SERIES_MAX, &turn.view);
@@ -256,7 +261,8 @@ fn collect_incoming(catalogue: &Catalogue, stats: &Stats, topic: &Arc<str>, coun
     }
 }
 
-/// What was stored in topics that have no series of their own; there before the first of them.
+/// Returns the combined counts of topics without their own series. They are exported from half the series limit on, so
+/// that they exist before the first such topic.
 fn incoming_of_other_topics(catalogue: &Catalogue, stats: &Stats) -> Vec<TopicCounts> {
     let others = stats.other_topics();
     if catalogue.topics.len() < TOPIC_SERIES_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
@@ -288,7 +294,8 @@ fn collect_outgoing(
     last.cloned()
 }
 
-/// What became of messages of pairs that have no series of their own; there before the first of them.
+/// Returns the combined counts of pairs without their own series. They are exported from half the series limit on, so
+/// that they exist before the first such pair.
 fn outgoing_of_other_pairs(consumption: &Consumption, stats: &Stats) -> Option<GroupCounts> {
     let totals = stats.other_pairs();
     let is_unneeded = consumption.offsets.pair_count() < PAIR_SERIES_MAX / 2 && totals == GroupTotals::default();
@@ -297,7 +304,8 @@ fn outgoing_of_other_pairs(consumption: &Consumption, stats: &Stats) -> Option<G
     (!is_unneeded).then(counts)
 }
 
-/// As with topics. When there are more pairs than places, these are for groups that have consumed something the log still holds.
+/// Creates the series of topic-group pairs at 0. If there are more pairs than series slots, only groups that have
+/// consumed a message still in the log get one.
 fn preregister_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, progress: &[GroupProgress]) {
     let (all_fit, view) = (consumption.offsets.pair_count() <= PAIR_SERIES_MAX, &turn.view);
     for GroupProgress { pair, committed, .. } in
@@ -309,7 +317,7 @@ fn preregister_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, 
     }
 }
 
-/// What is stored in a topic as a rule: its series are there before the first message.
+/// Returns the usual message type of a topic, whose series are exported before the first message arrives.
 fn expected_kind(topic: &str, config: &TopicConfig) -> Option<MessageKind> {
     if topic_name::is_system(topic) || topic_name::is_dlq(topic) {
         return None;
@@ -357,7 +365,7 @@ fn producer_connections<'a>(groups: impl Iterator<Item = &'a Members>) -> Vec<Pr
     counts.map(|((language, version), connections)| ProducerConnections { language, version, connections }).collect()
 }
 
-/// Members by language and version.
+/// Counts a group's members by client language and version.
 fn count_by_client_version(members: &Members) -> BTreeMap<(u8, i32), usize> {
     let mut counts = BTreeMap::new();
     for member in members.values() {

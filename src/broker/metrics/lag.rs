@@ -1,5 +1,5 @@
-//! How far consumer groups are behind (Java: `ConsumerLagCalculator`), beside the owner task: it says how far they have come, the store's view
-//! what there is.
+//! Consumer lag (Java: `ConsumerLagCalculator`). It is computed outside the actor, from the offsets that the actor
+//! reports and the queue ranges in the store's view.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,27 +11,28 @@ use crate::store::{ReadError, ReadMode, View};
 use super::snapshot::{OTHERS, PAIR_SERIES_MAX};
 use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
 
-/// `rocketmq_consumer_lag_messages` and the series beside it.
+/// Values of `rocketmq_consumer_lag_messages` and the related series for one topic and group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupLag {
     /// `consumer_group`.
     pub group: Arc<str>,
     /// `topic`.
     pub topic: Arc<str>,
-    /// `is_retry`: these are the messages that the group is to try again.
+    /// `is_retry`: whether the topic is a retry topic.
     pub is_retry: bool,
     /// `is_system`.
     pub is_system: bool,
     /// Messages not consumed.
     pub lag_messages: i64,
-    /// Messages handed out and not consumed.
+    /// Messages delivered but not yet consumed.
     pub inflight_messages: i64,
-    /// Messages not handed out.
+    /// Messages not yet delivered.
     pub ready_messages: i64,
-    /// `rocketmq_consumer_lag_latency_milliseconds`: age of the oldest message not consumed, 0 when there is none; `None` while its
-    /// store time is being read.
+    /// `rocketmq_consumer_lag_latency_milliseconds`: age of the oldest message not consumed, 0 when there is none;
+    /// `None` while its store time is being read.
     pub lag_millis: Option<i64>,
-    /// `rocketmq_consumer_queueing_latency_milliseconds`: age of the oldest message not handed out, in the same way.
+    /// `rocketmq_consumer_queueing_latency_milliseconds`: age of the oldest undelivered message, 0 when there is none;
+    /// `None` while its store time is being read.
     pub queueing_millis: Option<i64>,
 }
 
@@ -41,41 +42,42 @@ impl GroupLag {
         self.lag_messages += other.lag_messages;
         self.inflight_messages += other.inflight_messages;
         self.ready_messages += other.ready_messages;
-        // An age that is not known yet hides none that is.
+        // `None` orders below `Some`, so an unknown age never hides a known one.
         self.lag_millis = self.lag_millis.max(other.lag_millis);
         self.queueing_millis = self.queueing_millis.max(other.queueing_millis);
     }
 }
 
-/// How far a group has come in a topic.
+/// A group's consumption progress in one topic.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupProgress {
     pub(crate) pair: TopicGroup,
     pub(crate) is_system: bool,
-    /// It is a part of what the group has of a parent of lite topics.
+    /// Whether this is lite consumption, whose lag is summed under the parent topic.
     pub(crate) is_lite: bool,
     pub(crate) queues: i32,
     pub(crate) committed: QueueOffsets,
     pub(crate) delivered: QueueOffsets,
-    /// Of queues that it pops, where an offset does not say what is acknowledged.
+    /// In-flight state of the queues consumed with POP, where an offset alone does not show what is acknowledged.
     pub(crate) popped: BTreeMap<QueueId, InFlight>,
-    /// Where it is in queues of which it has committed nothing.
+    /// The offset to assume for queues without a committed offset.
     pub(crate) default_offset: DefaultOffset,
 }
 
-/// Where a group is in a queue of which it has committed nothing.
+/// The offset to assume for a queue in which the group has committed no offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DefaultOffset {
-    /// Where a new group begins: at the first message if nothing has expired.
+    /// Where a new group starts: at the first message if none has expired, otherwise at the max offset.
     Start,
-    /// It has what it was given, and keeps its offsets elsewhere.
+    /// The last delivered offset, for consumers that may store their offsets elsewhere.
     Delivered,
-    /// Nobody knows.
+    /// The max offset, for consumers whose progress the broker cannot know.
     End,
 }
 
 impl GroupProgress {
-    /// What is left for the group. Without patience an age may be missing; the second value says so.
+    /// Computes the group's lag. A cache-only read may be unable to get a message's age; the returned flag reports
+    /// that.
     pub(crate) fn lag(&self, view: &View, now: Millis, read_mode: ReadMode) -> (GroupLag, bool) {
         let TopicGroup { topic, group } = &self.pair;
         let mut lag = GroupLag {
@@ -115,7 +117,7 @@ impl GroupProgress {
                     match view.store_time(topic, queue, first, read_mode) {
                         Ok(Some(stored)) => *age = age.map(|age| age.max(now.since(stored))),
                         Err(ReadError::WouldBlock) => (*age, is_cold) = (None, true),
-                        // It was deleted just now, or is damaged: the other queues tell.
+                        // The message was just deleted or is corrupt. Use the ages from the other queues.
                         Ok(None) | Err(ReadError::Failed(_)) => {}
                     }
                 }
@@ -127,18 +129,18 @@ impl GroupProgress {
     }
 }
 
-/// Which pairs of topic and group have series of their own. One that has a place keeps it for as long as it is there.
+/// The topic-group pairs that have their own lag series. A pair keeps its slot for as long as it exists.
 #[derive(Debug, Default)]
 pub(crate) struct SeriesSlots {
     assigned: BTreeSet<TopicGroup>,
     seen: BTreeSet<TopicGroup>,
 }
 
-/// The lags of one look at all groups.
+/// Gathers the lags of one collection, and sums those that exceed the series limit.
 pub(crate) struct LagAggregator<'a> {
     slots: &'a mut SeriesSlots,
     individual: Vec<GroupLag>,
-    /// Of the other topics of a group, and of the other groups.
+    /// Sums of the pairs without their own series: one per group, and one for all groups beyond the limit.
     others: BTreeMap<Arc<str>, GroupLag>,
 }
 
@@ -148,7 +150,7 @@ impl<'a> LagAggregator<'a> {
         LagAggregator { slots, individual: Vec::new(), others: BTreeMap::new() }
     }
 
-    /// Adds the lag of a pair. Places are for pairs with a lag first; `has_room` says that there are enough for all.
+    /// Adds the lag of a pair. Unless `all_pairs_fit`, only a pair with a nonzero lag gets a new series slot.
     pub(crate) fn add(&mut self, lag: GroupLag, all_pairs_fit: bool) {
         let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
         let SeriesSlots { assigned: taken, seen } = &mut *self.slots;
@@ -171,14 +173,14 @@ impl<'a> LagAggregator<'a> {
         }
     }
 
-    /// All of them; the places of pairs that are gone are free again.
+    /// Returns all lags, and frees the slots of pairs that no longer exist.
     pub(crate) fn finish(self) -> Vec<GroupLag> {
         self.slots.assigned = std::mem::take(&mut self.slots.seen);
         self.individual.into_iter().chain(self.others.into_values()).collect()
     }
 }
 
-/// Where the lag of a pair stands: in series of its own, else in the sum of its group, else in that of the other groups.
+/// Finds the series that includes a pair's lag: its own, else its group's sum, else the sum of the other groups.
 pub(super) fn find_series<'a>(lags: &'a mut [GroupLag], pair: &GroupLag) -> Option<&'a mut GroupLag> {
     let candidates = [(&*pair.group, &*pair.topic), (&*pair.group, OTHERS), (OTHERS, OTHERS)];
     let index_of = |labels| lags.iter().position(|lag| (&*lag.group, &*lag.topic) == labels);
@@ -204,7 +206,7 @@ mod tests {
         }
     }
 
-    /// One look; the lags that have no series of their own.
+    /// Runs one collection and returns the summed lags of the pairs without their own series.
     fn collect_overflow(
         slots: &mut SeriesSlots,
         all: impl Iterator<Item = GroupLag>,
@@ -222,10 +224,10 @@ mod tests {
         let more = [lag(PAIR_SERIES_MAX, 0, 4), lag(0, 1, 0), lag(1, 1, 7), lag(2, 1, 3)];
         let sums = [("g0".to_owned(), 4, Some(4)), ("g1".to_owned(), 10, Some(7))];
         assert_eq!(collect_overflow(&mut slots, first.chain(more.clone())), sums);
-        // Those that came first keep their places, whoever is there besides.
+        // Pairs that already have a slot keep it, regardless of other pairs.
         let rest = (1..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 0));
         assert_eq!(collect_overflow(&mut slots, more.into_iter().chain(rest)), sums);
-        // The places of those that are gone are free at the next look.
+        // The slots of removed pairs become free in the next collection.
         let rest = || (2..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 0)).chain([lag(0, 1, 5), lag(1, 1, 6)]);
         assert_eq!(collect_overflow(&mut slots, rest()), [("g1".to_owned(), 6, Some(6))]);
         assert_eq!(collect_overflow(&mut slots, rest()), []);

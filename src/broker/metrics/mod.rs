@@ -1,7 +1,8 @@
 //! Statistics and metrics of a broker (Java: `BrokerStatsManager`, `BrokerMetricsManager`, `ConsumerLagCalculator`).
 //!
-//! Features count in `stats/` and `transactions.rs`, and the runtime in `stages.rs`. For a scrape, `collector.rs` asks
-//! the actor for a `snapshot.rs` in chunks, which `handler.rs` builds, and computes `lag.rs` outside the actor.
+//! Features update the counters in `stats/` and `transactions.rs`, and the runtime updates those in `stages.rs`. For a
+//! scrape, `collector.rs` requests a snapshot (`snapshot.rs`) from the actor, which builds it in chunks (`handler.rs`).
+//! Consumer lag (`lag.rs`) is computed outside the actor.
 //!
 //! Invariant: a scrape does not block the broker, and a stalled broker does not block the scrape of others.
 

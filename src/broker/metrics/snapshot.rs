@@ -1,9 +1,9 @@
-//! A broker's figures at one moment, for /metrics, /brokers and /readyz. Plain data; names of series are the reader's.
+//! Snapshot of a broker's metrics, for /metrics, /brokers and /readyz. It is plain data; the exporter names the series.
 //!
-//! Counters run from the broker's start on. Every list has one entry per label set that Java 5.5.0 exports, so a reader
-//! turns entries into series one to one.
+//! Counters start at 0 when the broker starts. Every list has one entry per label set that Java 5.5.0 exports, so each
+//! entry maps to one series.
 //!
-//! Its owner task gives them piece by piece (`handler.rs`), and serves its clients between two pieces.
+//! The broker's actor builds the snapshot in chunks (`handler.rs`) and serves clients between chunks.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,55 +25,55 @@ pub use super::stats::{
 pub use crate::broker::metadata::creation_latency::{CREATION_MILLIS_BOUNDS, CreationHistogram, CreationKind};
 use crate::broker::offsets::TopicGroup;
 
-/// Topic and group of what has no series of its own, so that the page does not grow with the number of topics
-/// ([`TOPIC_SERIES_MAX`], [`PAIR_SERIES_MAX`]). No topic can have this name.
+/// The topic and group label of counts that have no series of their own. It keeps the /metrics response from growing
+/// with the number of topics ([`TOPIC_SERIES_MAX`], [`PAIR_SERIES_MAX`]). It is not a valid topic name.
 pub const OTHERS: &str = "(others)";
 
-/// Everything the process shows of one broker.
+/// All metrics and status values of one broker.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     /// Cluster, name and id.
     pub identity: BrokerIdentity,
     /// `brokerRole`.
     pub role: Role,
-    /// Where clients find it.
+    /// The address that clients connect to.
     pub address: SocketAddr,
-    /// When these figures were taken.
+    /// When the snapshot was taken.
     pub taken_at: Millis,
-    /// When the broker was started, its store already open.
+    /// When the broker started, after its store was opened.
     pub started_at: Millis,
     /// `brokerPermission`: 2 write, 4 read, 6 both.
     pub permission: i32,
-    /// Why it takes no more messages.
+    /// The store failure that stops the broker from accepting messages, if any.
     pub failure: Option<String>,
-    /// Whether messages are stored here now.
+    /// Whether the broker currently accepts messages.
     pub accepts_messages: bool,
-    /// Whether it does what it is there for.
+    /// Whether the broker is working in its current role.
     pub is_up: bool,
-    /// Topics, and pairs of topic and group, without series of their own.
+    /// Number of topics and topic-group pairs without their own series.
     pub aggregated_series: usize,
-    /// Topics, those of the system included.
+    /// Number of topics, including system topics.
     pub topics: usize,
-    /// Consumer groups with settings.
+    /// Number of configured consumer groups.
     pub groups: usize,
-    /// Messages stored; what was sent to retry and dead letter topics is left out as in Java, what was delivered there after a
-    /// delay is not.
+    /// Messages stored. As in Java, sends to retry and dead letter topics are excluded, but deliveries to them after a
+    /// delay are included.
     pub incoming: Vec<TopicCounts>,
-    /// Messages handed out and given back.
+    /// Messages delivered to consumers and sent back by them.
     pub outgoing: Vec<GroupCounts>,
-    /// Transactions by topic; without a name, of [`OTHERS`].
+    /// Transaction counts by topic. `None` stands for [`OTHERS`].
     pub transactions: Vec<(Option<Arc<str>>, super::transactions::TransactionCounts)>,
     /// Connections of producers.
     pub producers: Vec<ProducerConnections>,
     /// Connections of consumers.
     pub consumers: Vec<ConsumerConnections>,
-    /// How far groups are behind, whether they are online or not. Empty at a copy whose original tells it.
+    /// Lag of online and offline groups. Empty on a slave while its master reports the lag.
     pub lags: Vec<GroupLag>,
     /// Positions and sizes of the store.
     pub store: Usage,
-    /// Its timer wheel, if it has one.
+    /// Metrics of the timer wheel, if the store has one.
     pub timers: Option<Arc<timers::WheelMetrics>>,
-    /// The timers of topics.
+    /// Timer counts by topic.
     pub timers_by_topic: Vec<(Arc<str>, timers::TopicTimers)>,
     /// Sends the store refused.
     pub puts_failed: u64,
@@ -81,25 +81,25 @@ pub struct Snapshot {
     pub pulls_missed: u64,
     /// How long puts took.
     pub put_latency: PutLatency,
-    /// How long administrators waited for topics and groups: what, whether it succeeded, how long.
+    /// Latency of creating topics and groups, by kind of request and by whether it succeeded.
     pub creation_latency: Vec<(CreationKind, bool, CreationHistogram)>,
     /// Pulls that wait for a message.
     pub held_pulls: usize,
-    /// None where nobody pops.
+    /// POP metrics; `None` if POP is not in use on this broker.
     pub pops: Option<PopMetrics>,
-    /// Answers that wait for a sync or for followers.
+    /// Responses that wait for a flush or for replication.
     pub flush_waiters: usize,
-    /// Followers that keep up.
+    /// Number of slaves or followers that are in sync.
     pub replicas_in_sync: usize,
-    /// Followers that there should be.
+    /// Expected number of slaves or followers.
     pub replicas_expected: usize,
-    /// Each follower, those that are away too, and how many bytes it is behind.
+    /// Replication lag in bytes of each slave or follower, including disconnected ones.
     pub replica_lags: BTreeMap<String, i64>,
-    /// Whether the link to the leader stands; none of a master.
+    /// Whether this slave is connected to its master; `None` on a master.
     pub is_connected_to_master: Option<bool>,
-    /// Whether it acts for its master.
+    /// Whether this slave is the acting master.
     pub is_acting_master: bool,
-    /// What a member of a DLedger group is.
+    /// Raft status, if the broker is a member of a DLedger group.
     pub raft: Option<RaftStatus>,
 }
 
@@ -166,20 +166,20 @@ pub struct ConsumerConnections {
     pub connections: usize,
 }
 
-/// What is to be looked at next.
+/// The position at which the next chunk of a snapshot starts.
 #[derive(Debug)]
 pub enum SnapshotCursor {
-    /// What was stored in these topics.
+    /// The incoming counts of these remaining topics.
     Topics(Vec<Arc<str>>),
-    /// How far groups have come, behind this one.
+    /// The progress of the topic-group pairs after this one.
     Offsets(Option<TopicGroup>),
-    /// Groups with their consumers, behind this one.
+    /// The consumers of the groups after this one.
     Groups(Option<Arc<str>>),
-    /// What became of messages, behind this one.
+    /// The outgoing counts of the topic-group pairs after this one.
     Outgoing(Option<TopicGroup>),
 }
 
-/// A piece of the figures.
+/// One chunk of the per-topic and per-group metrics.
 #[derive(Debug, Default)]
 pub struct SnapshotChunk {
     pub(crate) incoming: Vec<TopicCounts>,
@@ -188,15 +188,15 @@ pub struct SnapshotChunk {
     pub(crate) progress: Vec<GroupProgress>,
 }
 
-/// Of one moment.
+/// Gauges of the POP service at the time of the snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PopMetrics {
     /// Checkpoints with messages in flight.
     pub checkpoints: usize,
-    /// Those whose time is over and whose messages are not in their retry topics yet.
+    /// Checkpoints whose invisible time has expired and whose messages are not in their retry topics yet.
     pub overdue: usize,
-    /// For how many milliseconds the oldest of them is.
+    /// How long the oldest overdue checkpoint has been overdue, in milliseconds.
     pub overdue_millis: u64,
-    /// Offsets that are committed when their checkpoints are safe in the log.
+    /// Consumer offsets that will be committed once their checkpoints are durable in the log.
     pub uncommitted: usize,
 }

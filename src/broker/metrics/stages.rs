@@ -1,5 +1,5 @@
-//! How long the stages of a request take and how big batches are: plain numbers, counted by the actor and the pool, read by scrapes
-//! without asking the actor.
+//! Histograms of request stage durations and batch sizes. The actor and the I/O pool update them atomically, so a
+//! scrape reads them without involving the actor.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,10 +7,10 @@ use std::time::Duration;
 /// Upper bounds of times in microseconds; one more bucket takes what is longer.
 pub const MICROS_BOUNDS: [u64; 9] = [20, 50, 200, 1_000, 5_000, 20_000, 100_000, 500_000, 2_000_000];
 
-/// Upper bounds of batches; the actor takes at most 512 requests at a time.
+/// Upper bounds of the batch size buckets. The actor takes at most 512 requests at a time.
 pub const BATCH_BOUNDS: [u64; 9] = [1, 2, 4, 8, 16, 32, 64, 128, 256];
 
-/// Counts by upper bound.
+/// A histogram with atomic bucket counts.
 #[derive(Debug, Default)]
 pub struct Histogram {
     counts: [AtomicU64; 10],
@@ -20,36 +20,37 @@ pub struct Histogram {
 /// The stages of one broker's requests.
 #[derive(Debug, Default)]
 pub struct StageMetrics {
-    /// From the arrival of a request to the actor's taking it.
+    /// Time from the arrival of a request until the actor takes it.
     pub queue: Histogram,
-    /// One write of all appends of a batch.
+    /// Duration of the single write for all appends of a batch.
     pub append: Histogram,
-    /// One sync of the log, from its order to its end.
+    /// Duration of a commit log flush, from submission to completion.
     pub flush: Histogram,
-    /// One batch as a whole: decisions, write, dispatch, answers. Its sum is how long the actor was busy.
+    /// Duration of a whole batch: decisions, write, dispatch and responses. The sum is the actor's busy time.
     pub turn: Histogram,
     /// Requests taken in one batch.
     pub requests: Histogram,
-    /// Appends, each a message or a client's batch, written in one write.
+    /// Appends per write. Each append is one message or one client batch.
     pub appends: Histogram,
     /// When the last batch began, in milliseconds of monotonic time.
     turn_started_at: AtomicU64,
-    /// Until when a write to the log may last before sends are refused, in milliseconds of monotonic time; 0 while none runs.
+    /// Monotonic time in milliseconds after which sends are rejected if the current log write is still running; 0 if no
+    /// write is running.
     write_deadline: AtomicU64,
 }
 
 impl StageMetrics {
-    /// A batch begins, if only an empty one: an idle broker has one a second.
+    /// Records the start of a batch, even an empty one. An idle broker has one every second.
     pub(crate) fn on_turn_started(&self, now: Duration) {
         self.turn_started_at.store(millis(now), Ordering::Relaxed);
     }
 
-    /// A write to the log begins, and should have ended by then.
+    /// Records the start of a log write that should finish by `deadline`.
     pub(crate) fn on_write_started(&self, deadline: Duration) {
         self.write_deadline.store(millis(deadline).max(1), Ordering::Relaxed);
     }
 
-    /// It has ended.
+    /// Records that the log write has finished.
     pub(crate) fn on_write_finished(&self) {
         self.write_deadline.store(0, Ordering::Relaxed);
     }
@@ -60,7 +61,7 @@ impl StageMetrics {
         deadline != 0 && millis(now) >= deadline
     }
 
-    /// For how long no batch has begun. More than a few seconds mean that its disk hangs.
+    /// Returns the time since the last batch began. More than a few seconds means that the broker's disk is hung.
     #[must_use]
     pub fn time_since_last_turn(&self, now: Duration) -> Duration {
         Duration::from_millis(millis(now).saturating_sub(self.turn_started_at.load(Ordering::Relaxed)))
@@ -93,7 +94,7 @@ impl Histogram {
         std::array::from_fn(|bucket| self.counts[bucket].load(Ordering::Relaxed))
     }
 
-    /// Sum of all values; of times in nanoseconds, as most turns take a few microseconds.
+    /// Returns the sum of all values. Durations are summed in nanoseconds, because most turns take only microseconds.
     #[must_use]
     pub fn sum(&self) -> u64 {
         self.sum.load(Ordering::Relaxed)

@@ -1,4 +1,4 @@
-//! What a scrape sees of topics and consumer groups.
+//! Tests of the topic and consumer group metrics that a scrape returns.
 
 use crate::broker::engine::event::Event;
 use crate::broker::metrics::snapshot::{GroupTotals, MessageKind, OTHERS, PAIR_SERIES_MAX, TOPIC_SERIES_MAX};
@@ -11,7 +11,7 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::json;
 use crate::remoting::ConnectionId;
 
-/// Group, topic, whether it is a retry topic; messages not consumed, handed out, not handed out; their ages.
+/// Group, topic, retry flag, message counts (lag, in flight, ready) and ages (lag, queueing).
 type Lag = (String, String, bool, [i64; 3], [Option<i64>; 2]);
 
 fn lags(bench: &mut Bench) -> Vec<Lag> {
@@ -129,7 +129,7 @@ fn retry_messages_count_as_lag() {
     assert!(lags.contains(&lag("%RETRY%g", [1, 0, 1], [500; 2])), "{lags:?}");
 }
 
-/// What is counted of a topic and group that were not used yet, and after one message.
+/// Checks the counters of a topic and group before their first use and after one message.
 #[test]
 fn counters_begin_at_0() {
     let mut bench = Bench::new();
@@ -152,7 +152,7 @@ fn counters_begin_at_0() {
     assert_eq!(counts(&mut bench), (vec![("normal", 1)], Some(dead)));
 }
 
-/// After a restart of a broker with more topics and groups than places.
+/// Simulates the restart of a broker that has more topics and groups than series slots.
 #[test]
 fn active_topics_and_groups_have_series_right_after_a_restart() {
     let mut bench = Bench::new();

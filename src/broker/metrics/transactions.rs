@@ -1,9 +1,9 @@
-//! What has become of transactions since the start, by topic (Java: `TransactionMetrics`).
+//! Transaction counters per topic since the broker started (Java: `TransactionMetrics`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Topics with counts of their own, first come first served; the others share theirs.
+/// Maximum number of topics with their own counters, first come, first served. All other topics share one set.
 const TOPICS_MAX: usize = 1_000;
 
 /// Upper bounds of the buckets of the time until a commit: Java's, from 5 s to a day.
@@ -12,15 +12,15 @@ pub const FINISH_MILLIS_BOUNDS: [u64; 6] = [5_000, 60_000, 600_000, 3_600_000, 4
 /// Transactions of one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionCounts {
-    /// Open now.
+    /// Transactions that are currently open.
     pub open: u64,
-    /// Committed, in each bucket of [`FINISH_MILLIS_BOUNDS`] and above.
+    /// Committed transactions by duration, in the buckets of [`FINISH_MILLIS_BOUNDS`] and an overflow bucket.
     pub commits: [u64; FINISH_MILLIS_BOUNDS.len() + 1],
-    /// How long those took together.
+    /// Total duration of the committed transactions.
     pub finish_millis: u64,
     /// Rolled back.
     pub rollbacks: u64,
-    /// Checked too often.
+    /// Transactions discarded after too many check-backs.
     pub discarded: u64,
 }
 

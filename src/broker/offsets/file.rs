@@ -1,4 +1,4 @@
-//! `consumerOffset.json`, and which of two such files counts.
+//! The `consumerOffset.json` format, and the rule that decides which of two offset files is newer.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::{json, topic_name};
 
-/// The one queue of a light message queue's topic, as files write it.
+/// The key under which the file stores the only queue of a light message queue (LMQ) topic.
 const LMQ_QUEUE: &str = "0";
 
 #[derive(Serialize, Deserialize)]
@@ -18,26 +18,27 @@ const LMQ_QUEUE: &str = "0";
 struct OffsetsFile {
     #[serde(default)]
     data_version: DataVersion,
-    /// Java writes it also when it is empty: what is without it is another file's content.
+    /// Required: Java writes this field even when it is empty, so JSON without it is not an offsets file.
     offset_table: BTreeMap<String, BTreeMap<String, i64>>,
-    /// By topic and group only: such a topic has one queue.
+    /// Light message queue offsets, keyed by `topic@group` without a queue id because such a topic has one queue.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     lmq_offset_table: BTreeMap<String, i64>,
-    /// Ours, in a DLedger group. Java and older releases pass it over and write the file without it.
+    /// An mqcontainer extension, written in a DLedger group. Java and older releases ignore it and drop it when they
+    /// rewrite the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     log_position: Option<i64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pull_offset_table: BTreeMap<String, BTreeMap<String, i64>>,
-    /// Ours as well, outside of such a group.
+    /// An mqcontainer extension, written outside DLedger groups: the time of each pair's last rewind or deletion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rewinds: Option<BTreeMap<String, i64>>,
 }
 
 impl ConsumerOffsets {
-    /// Reads the file as Java or we wrote it.
+    /// Parses an offsets file written by Java or mqcontainer.
     ///
     /// # Errors
-    /// When it is not such JSON.
+    /// Fails if the content is not JSON in that format.
     pub fn from_json(content: &[u8]) -> Result<ConsumerOffsets, json::JsonError> {
         let mut file: OffsetsFile = json::from_java(content)?;
         let only_queue = |(key, offset): (String, i64)| (key, BTreeMap::from([(LMQ_QUEUE.to_owned(), offset)]));
@@ -53,12 +54,12 @@ impl ConsumerOffsets {
         })
     }
 
-    /// How the file holds groups of light message queues.
+    /// Sets whether the offsets of light message queue groups are written to the separate `lmqOffsetTable`.
     pub fn set_separate_lmq_table(&mut self, separate: bool) {
         self.separate_lmq_table = separate;
     }
 
-    /// The file's content.
+    /// Serializes the table as `consumerOffset.json`.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         let mut offset_table = table_to_file(&self.committed);
@@ -79,11 +80,12 @@ impl ConsumerOffsets {
         })
     }
 
-    /// Whether this is the younger one of two tables that a broker has written. Their versions say so, but for the last
-    /// commits, which move groups forward.
+    /// Returns whether this table is newer than another one written by the same broker. The data versions decide first.
+    /// Not every commit changes the version, so on a tie the table with more advanced offsets wins, and then the one
+    /// with more entries.
     #[must_use]
     pub fn is_newer_than(&self, other: &ConsumerOffsets) -> bool {
-        // Java counts from 0 again in a new file.
+        // The timestamp is compared first because Java restarts the counter at 0 in a new file.
         let version = |table: &ConsumerOffsets| (table.version.timestamp, table.version.counter);
         let compare_offsets = |(key, queue): (TopicGroup, QueueId)| {
             let offset = |table: &ConsumerOffsets| table.committed.get(&key)?.get(&queue).copied();
@@ -94,14 +96,15 @@ impl ConsumerOffsets {
         version(self).cmp(&version(other)).then(balance.cmp(&0)).then(count(self).cmp(&count(other))).is_gt()
     }
 
-    /// The table stood in another file until now, which is the older one from here on.
+    /// Advances the version of a table that was loaded from another file, so that the other file counts as older from
+    /// now on.
     pub fn mark_migrated(&mut self, now: Millis) {
         self.version.next(now.max(Millis(self.version.timestamp + 1)), 0);
         self.changes.record_change();
     }
 }
 
-/// From `{"topic@group":{"queue":offset}}`.
+/// Converts the file format `{"topic@group":{"queue":offset}}` to an offset table.
 pub fn table_from_file(table: BTreeMap<String, BTreeMap<String, i64>>) -> OffsetTable {
     table
         .into_iter()
@@ -114,7 +117,7 @@ pub fn table_from_file(table: BTreeMap<String, BTreeMap<String, i64>>) -> Offset
         .collect()
 }
 
-/// To that.
+/// Converts an offset table to the file format `{"topic@group":{"queue":offset}}`.
 #[must_use]
 pub fn table_to_file(table: &OffsetTable) -> BTreeMap<String, BTreeMap<String, i64>> {
     table

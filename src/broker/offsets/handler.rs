@@ -1,4 +1,4 @@
-//! How far groups have come and where queues begin and end: 14, 15, 30, 31.
+//! Requests that query and update consumer offsets, and that query the min and max offsets of a queue.
 
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
@@ -11,10 +11,12 @@ use crate::protocol::headers::offset::{
 };
 use crate::protocol::ids::{QueueId, QueueOffset};
 
-/// QUERY_CONSUMER_OFFSET: the committed offset; 0 for a group that is new to a queue of which nothing has expired, however old its
-/// messages are; else code 22, and the client follows its `consumeFromWhere`.
+/// Handles QUERY_CONSUMER_OFFSET by returning the committed offset. A group without one gets 0 if no message of the
+/// queue has expired, however old the messages are. Otherwise it gets QUERY_NOT_FOUND (22), and the client follows its
+/// `consumeFromWhere`.
 ///
-/// Java answers 22 for an empty queue, and a client that begins at the end misses the message that comes before its next question.
+/// Java also returns 22 for an empty queue. A client that starts at the end then misses any message that arrives before
+/// it queries the max offset.
 pub(crate) fn query_consumer_offset(
     catalogue: &Catalogue,
     consumption: &Consumption,
@@ -35,12 +37,12 @@ pub(crate) fn query_consumer_offset(
     Err(not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
 }
 
-/// Whether consumers may read this queue, which may never have had a message.
+/// Returns whether the queue is one of the topic's read queues, even if it has never held a message.
 fn is_readable_queue(catalogue: &Catalogue, topic: &str, queue: QueueId) -> bool {
     catalogue.topics.get(topic).is_some_and(|(_, topic)| (0..topic.read_queue_nums).contains(&queue.0))
 }
 
-/// UPDATE_CONSUMER_OFFSET.
+/// Handles UPDATE_CONSUMER_OFFSET.
 pub(crate) fn update_consumer_offset(
     catalogue: &mut Catalogue,
     consumption: &mut Consumption,
@@ -57,13 +59,13 @@ pub(crate) fn update_consumer_offset(
     Ok(Command { remark, ..ok() })
 }
 
-/// GET_MAX_OFFSET: the offset the next message of the queue will have.
+/// Handles GET_MAX_OFFSET: returns the offset that the queue's next message will get.
 pub(crate) fn max_offset(turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = MaxOffsetRequest::decode(&command.ext)?;
     Ok(offset_response(turn.view.queue_range(header.topic, header.queue_id).max))
 }
 
-/// GET_MIN_OFFSET: the offset of the oldest message that is still there.
+/// Handles GET_MIN_OFFSET: returns the offset of the oldest retained message.
 pub(crate) fn min_offset(turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = QueueRequest::decode(&command.ext)?;
     Ok(offset_response(turn.view.queue_range(header.topic, header.queue_id).min))

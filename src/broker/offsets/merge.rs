@@ -1,4 +1,5 @@
-//! Offsets that another broker of the group has: a slave takes its master's, a master that comes back those of its slaves.
+//! Merging of consumer offsets between the brokers of a group. A slave adopts its master's offsets, and a restarted
+//! master merges those of its slaves.
 
 use super::{ConsumerOffsets, OffsetTable, PAIRS_MAX};
 use crate::broker::offsets::resets::Rewinds;
@@ -8,10 +9,11 @@ use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
 use crate::store::LITE_DELETIONS;
 
 impl ConsumerOffsets {
-    /// Takes the offsets of the master over. Pairs that the master had and has no more go; those that only this slave has,
-    /// because consumers committed here while the master was away, stay. A table that says nothing changes nothing.
+    /// Adopts the master's offsets. Topic-group pairs that the master has dropped since the last sync are removed.
+    /// Pairs that only this slave has, because consumers committed here while the master was down, are kept. An empty
+    /// table from the master is ignored.
     ///
-    /// A member of a DLedger group has what its leader has, and nothing else.
+    /// A member of a DLedger group instead mirrors its leader's table exactly.
     pub fn sync_from_master(&mut self, master: ConsumerOffsets) {
         if self.log_position.is_some() {
             return self.sync_from_leader(master);
@@ -27,7 +29,8 @@ impl ConsumerOffsets {
         for key in before.into_iter().filter(|key| !committed.contains_key(key)) {
             self.changes.record_change_if(self.committed.remove(&key).is_some());
         }
-        // A lite topic that has expired begins again at 0, and an offset that survived here would skip its messages.
+        // An expired lite topic restarts at offset 0, so a stale consumer offset on this slave would skip its new
+        // messages.
         let is_lite = |topic: &str| lite::split(topic).is_some() || topic == LITE_JOURNAL;
         let stale = self.committed.extract_if(.., |key, _| is_lite(&key.topic) && !committed.contains_key(key));
         self.changes.record_change_if(stale.count() > 0);
@@ -42,18 +45,21 @@ impl ConsumerOffsets {
         self.version = version;
     }
 
-    /// Whether the master has moved back or deleted offsets since the last copy. A DLedger member reads that in the log.
+    /// Returns whether the master has rewound or deleted offsets since the last sync. Always false for a DLedger
+    /// member, which gets such changes from the commit log.
     #[must_use]
     pub fn lacks_rewinds_of(&self, master: &ConsumerOffsets) -> bool {
         self.log_position.is_none() && master.rewinds.unknown_to(&self.rewinds).next().is_some()
     }
 
-    /// A pair that only this member has was deleted while it was away, and its record would count as older than the table.
+    /// Replaces the table with the DLedger leader's, unless that one is older. A pair that only this member has was
+    /// deleted while the member was offline. It must be dropped now, because its deletion record precedes the new log
+    /// position and will not be applied.
     fn sync_from_leader(&mut self, leader: ConsumerOffsets) {
         let ConsumerOffsets { committed, version, log_position: position, .. } = leader;
         let is_older = match position {
             Some(_) => position < self.log_position,
-            // Of a release that does not say how much of the log it holds.
+            // The leader runs an older release that does not report its log position.
             None => committed.is_empty(),
         };
         if is_older {
@@ -64,8 +70,8 @@ impl ConsumerOffsets {
         (self.committed, self.version) = (committed, version);
     }
 
-    /// No offset stays beyond the end of its queue, as far as that is known: new messages with those numbers would be passed over.
-    /// Whether one was.
+    /// Lowers every consumer offset that exceeds its queue's max offset, where that is known, so that new messages are
+    /// not skipped. Returns whether any offset changed.
     pub fn clamp_to_max_offsets(&mut self, max_offset_of: impl Fn(&str, QueueId) -> Option<QueueOffset>) -> bool {
         let before = self.changes.count();
         for (key, queues) in &mut self.committed {
@@ -79,32 +85,34 @@ impl ConsumerOffsets {
         self.changes.count() != before
     }
 
-    /// How many records that delete lite topics this table reflects.
+    /// Returns the number of lite topic deletion records that have been applied to this table.
     #[must_use]
     pub fn lite_deletions(&self) -> QueueOffset {
         self.get(LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS).unwrap_or_default()
     }
 
-    /// Pairs that another table has deleted go, unless that is known here. Returns how many.
+    /// Removes the pairs that another table has deleted, unless this table already knows of the deletion. Returns the
+    /// number removed.
     fn apply_deletions(&mut self, committed: &OffsetTable, rewinds: &Rewinds) -> usize {
         let newly_deleted = rewinds.unknown_to(&self.rewinds).filter(|key| !committed.contains_key(key));
         newly_deleted.filter(|key| self.committed.remove(key).is_some()).count()
     }
 
-    /// Takes over what consumers have committed to a slave while this master was away: each offset that is further than the one
-    /// here, of topics that are here; and what was moved back or deleted since, as far as only one of the two knows of it.
+    /// Merges the offsets that consumers committed to a slave while this master was down, and returns the number of
+    /// changes. For topics that exist here, the higher offset wins. If only one of the two brokers knows of a rewind or
+    /// deletion, that broker's state wins.
     ///
-    /// Java goes by the versions of the tables and takes all or nothing. They move with every 500 commits, too, so that undoes the last moments of
-    /// a busy master, or all that a slave has done for it. Returns how many have changed.
+    /// Java compares the data versions and adopts the whole table or nothing. Because the version also advances every
+    /// 500 commits, Java loses either the last commits of a busy master or all commits made on the slave.
     pub fn merge_from_slave(&mut self, now: Millis, slave: ConsumerOffsets, is_known: impl Fn(&str) -> bool) -> usize {
-        // Such offsets may belong to lite topics that have expired since.
+        // If the slave has missed deletions, its lite topic offsets may belong to lite topics that have since expired.
         let lacks_deletions = slave.lite_deletions() < self.lite_deletions();
         let is_current =
             |topic: &str| is_known(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());
-        let ConsumerOffsets { committed, version, rewinds, is_java_format: is_javas, .. } = slave;
+        let ConsumerOffsets { committed, version, rewinds, is_java_format, .. } = slave;
         let mut changed_count = self.apply_deletions(&committed, &rewinds);
-        // Such a slave has the version of what it has copied.
-        let slave_synced_at = if is_javas { Millis(version.timestamp) } else { Millis(0) };
+        // A Java or older slave records no rewinds, but its data version is that of the last table it replicated.
+        let slave_synced_at = if is_java_format { Millis(version.timestamp) } else { Millis(0) };
         for (key, queues) in committed.into_iter().filter(|(key, _)| is_current(&key.topic)) {
             if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(&key) {
                 continue;

@@ -6,11 +6,11 @@
 //!                      '--> the commit log of a DLedger group
 //! ```
 //!
-//! Every feature may use this state. `reset_plan.rs` tells a skip from a rewind; the request that resets offsets is in
+//! The table is keyed by topic and consumer group, called a pair. Every feature may use this state. `reset_plan.rs`
+//! classifies a reset as a skip or a rewind; the request that resets offsets is in
 //! `clients/handler/broker_to_client.rs`.
 //!
-//! Invariant: an offset that was moved back or deleted stays so, whatever an older copy of the table says
-//! (`resets.rs`).
+//! Invariant: merging an older copy of the table never undoes the rewind or deletion of an offset (`resets.rs`).
 
 mod file;
 pub mod handler;
@@ -46,7 +46,8 @@ pub struct TopicGroup {
 }
 
 impl Ord for TopicGroup {
-    /// Most keys share their names with the catalogue, so equal ones need not be read.
+    /// Compares pointers first: most keys share their `Arc`s with the topic and group tables, so equal names rarely
+    /// need a string comparison.
     fn cmp(&self, other: &TopicGroup) -> Ordering {
         let names = |one: &Arc<str>, other| if Arc::ptr_eq(one, other) { Ordering::Equal } else { one.cmp(other) };
         names(&self.topic, &other.topic).then_with(|| names(&self.group, &other.group))
@@ -64,7 +65,7 @@ impl TopicGroup {
         TopicGroup { topic: topic.into(), group: group.into() }
     }
 
-    /// From `topic@group`.
+    /// Parses a `topic@group` key.
     pub(super) fn from_file(key: &str) -> Option<TopicGroup> {
         key.split_once('@').map(|(topic, group)| TopicGroup::key(topic, group))
     }
@@ -79,41 +80,41 @@ impl fmt::Display for TopicGroup {
 /// Offsets of one topic and group, by queue.
 pub type QueueOffsets = BTreeMap<QueueId, QueueOffset>;
 
-/// Offsets of many groups.
+/// Offsets by topic, group and queue.
 pub type OffsetTable = BTreeMap<TopicGroup, QueueOffsets>;
 
-/// A record of a group's log says so of a queue in which the consumers have no offset any more.
+/// Marks a deleted consumer offset in the offset records of a DLedger group's commit log.
 const DELETED_OFFSET: QueueOffset = QueueOffset(-1);
 
-/// At most this many (topic, group) pairs are kept; a client that invents groups cannot fill the memory.
+/// Maximum number of (topic, group) pairs, so that a client using arbitrary group names cannot exhaust memory.
 pub const PAIRS_MAX: usize = 1_000_000;
 
 /// All consumer offsets of a broker.
 #[derive(Debug, Default)]
 pub struct ConsumerOffsets {
     committed: BTreeMap<TopicGroup, QueueOffsets>,
-    /// Offsets up to which messages were handed out, for the in-flight figures.
+    /// The offsets up to which messages were delivered, for the in-flight metrics.
     pulled: BTreeMap<TopicGroup, QueueOffsets>,
-    /// Resets by an operator that the client has not followed yet; commits are ignored until it has.
+    /// Offset resets that the client has not received yet. Commits to these queues are ignored until it has.
     reset: BTreeMap<TopicGroup, QueueOffsets>,
-    /// On a slave, the pairs that the master had when it was last asked.
+    /// On a slave, the pairs that the master had at the last sync.
     master_keys: Vec<TopicGroup>,
-    /// Outside of a DLedger group, whose log says what is newer.
+    /// Recent rewinds and deletions. Unused in a DLedger group, where the commit log orders all changes.
     rewinds: Rewinds,
-    /// Read from a file of Java's or of an older release, which knows nothing of them.
+    /// Whether the table was written by Java or an older release, neither of which records rewinds.
     is_java_format: bool,
     version: DataVersion,
     commits_since_version: u32,
     changes: ChangeCounter,
-    /// Groups of light message queues stand in a table of their own in the file (Java: `LmqConsumerOffsetManager`).
+    /// Whether the file stores light message queue groups in a separate table (Java: `LmqConsumerOffsetManager`).
     separate_lmq_table: bool,
-    /// In a DLedger group, everything that its log says before is in this table.
+    /// In a DLedger group, the commit log offset before which all offset records have been applied to this table.
     log_position: Option<PhysicalOffset>,
-    /// At the leader of such a group, what its log does not say yet.
+    /// On a DLedger leader, the entries whose changes have not been written to the commit log yet.
     unlogged: Option<BTreeSet<(TopicGroup, QueueId)>>,
 }
 
-/// Commits between two versions (Java: `consumerOffsetUpdateVersionStep`).
+/// Number of commits after which the data version advances (Java: `consumerOffsetUpdateVersionStep`).
 const COMMITS_PER_VERSION: u32 = 500;
 
 impl ConsumerOffsets {
@@ -123,13 +124,13 @@ impl ConsumerOffsets {
         self.changes.is_dirty()
     }
 
-    /// Changes since the start.
+    /// Returns the number of changes since the table was loaded.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.changes.count()
     }
 
-    /// The content is about to be written; later changes make it dirty again.
+    /// Returns the file content to persist and marks the table clean. Later changes make it dirty again.
     pub fn begin_persist(&mut self) -> Vec<u8> {
         self.changes.begin_save();
         self.to_json()
@@ -141,8 +142,8 @@ impl ConsumerOffsets {
         &self.version
     }
 
-    /// Commits an offset; `false` when it is ignored because an operator's reset waits for the client, or the table is
-    /// full.
+    /// Commits an offset. Returns `false` if the commit is ignored because the client has not received an offset reset
+    /// yet or the table is full.
     pub fn commit(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) -> bool {
         let key = TopicGroup::key(topic, group);
         if self.reset.get(&key).is_some_and(|queues| queues.contains_key(&queue)) {
@@ -164,7 +165,7 @@ impl ConsumerOffsets {
         true
     }
 
-    /// Notes up to where messages were handed out.
+    /// Records the offset up to which messages were delivered.
     pub fn pulled(&mut self, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
         if self.pulled.len() < PAIRS_MAX || self.pulled.contains_key(&key) {
@@ -172,7 +173,7 @@ impl ConsumerOffsets {
         }
     }
 
-    /// The offset a group goes on from: an operator's reset, else the committed one.
+    /// Returns the offset at which the group resumes: that of a pending reset, or else the committed offset.
     #[must_use]
     pub fn get(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
         let key = TopicGroup::key(topic, group);
@@ -186,7 +187,7 @@ impl ConsumerOffsets {
         self.committed.get(pair)?.get(&queue).copied()
     }
 
-    /// Up to where messages were handed out, at least the committed offset.
+    /// Returns the offset up to which messages were delivered, or the consumer offset if that is higher.
     #[must_use]
     pub fn pull_position(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
         let key = TopicGroup::key(topic, group);
@@ -194,7 +195,7 @@ impl ConsumerOffsets {
         pulled.max(self.get(topic, group, queue))
     }
 
-    /// An operator moves a group; the next pull of that queue learns the new offset.
+    /// Resets a consumer offset for an operator. The next pull on that queue receives the new offset.
     pub fn reset(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
         self.reset.entry(key.clone()).or_default().insert(queue, offset);
@@ -209,7 +210,7 @@ impl ConsumerOffsets {
         self.mark_changed(now);
     }
 
-    /// The reset offset of a queue, once: after this commits count again.
+    /// Removes and returns the pending reset of a queue. Commits to the queue are accepted again afterwards.
     pub fn take_reset(&mut self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
         if self.reset.is_empty() {
             return None;
@@ -223,34 +224,34 @@ impl ConsumerOffsets {
         offset
     }
 
-    /// The topics a group has offsets of.
+    /// Returns the topics for which a group has offsets.
     pub fn topics_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         self.committed.keys().filter(move |key| &*key.group == group).map(|key| &key.topic)
     }
 
-    /// The groups that have offsets of a topic.
+    /// Returns the groups that have offsets for a topic.
     pub fn groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         self.committed.keys().filter(move |key| &*key.topic == topic).map(|key| &key.group)
     }
 
-    /// The groups that have offsets of a topic or have received messages of it. A group may be named twice.
+    /// Returns the groups that have offsets for a topic or have received messages from it. A group may appear twice.
     pub fn readers_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         let pulled = self.pulled.keys().filter(move |key| &*key.topic == topic).map(|key| &key.group);
         self.groups_of(topic).chain(pulled)
     }
 
-    /// The queues in which a pair has an offset.
+    /// Returns the queues in which a topic-group pair has an offset.
     #[must_use]
     pub fn queues_of(&self, pair: &TopicGroup) -> Vec<QueueId> {
         self.committed.get(pair).into_iter().flat_map(|queues| queues.keys().copied()).collect()
     }
 
-    /// Every pair with its offsets.
+    /// Iterates over all topic-group pairs and their committed offsets.
     pub fn iter(&self) -> impl Iterator<Item = (&TopicGroup, &QueueOffsets)> {
         self.committed.iter()
     }
 
-    /// The pairs behind `after` with their offsets, and those up to which messages were handed out.
+    /// Iterates over the pairs that sort after `after`, with their committed offsets and their pull offsets.
     pub fn iter_after<'a>(
         &'a self,
         after: Option<&TopicGroup>,
@@ -259,19 +260,19 @@ impl ConsumerOffsets {
         pairs.map(|(pair, offsets)| (pair, offsets, self.pulled.get(pair)))
     }
 
-    /// Up to where messages of a pair were handed out.
+    /// Returns the offsets up to which messages were delivered for a topic-group pair.
     #[must_use]
     pub fn pull_offsets(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
         self.pulled.get(pair)
     }
 
-    /// How many pairs have offsets.
+    /// Returns the number of topic-group pairs that have offsets.
     #[must_use]
     pub fn pair_count(&self) -> usize {
         self.committed.len()
     }
 
-    /// Whether a group has offsets of a topic.
+    /// Returns whether the group has offsets for the topic.
     #[must_use]
     pub fn contains(&self, pair: &TopicGroup) -> bool {
         self.committed.contains_key(pair)
@@ -291,24 +292,25 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Forgets a deleted group.
+    /// Removes the offsets of a deleted group.
     pub fn remove_group(&mut self, now: Millis, group: &str) {
         self.retain(now, |key| &*key.group != group);
     }
 
-    /// Forgets a deleted topic.
+    /// Removes the offsets of a deleted topic, including those of its lite topics.
     pub fn remove_topic(&mut self, now: Millis, topic: &str) {
         self.retain(now, |key| lite::topic_of(&key.topic) != topic);
     }
 
-    /// The log says there that the topic is gone. What is in the table already is of one that was made again.
+    /// Applies the topic deletion record at commit log offset `start`. If the table is already past that record, its
+    /// offsets belong to a recreated topic and are kept.
     pub fn on_topic_deleted(&mut self, now: Millis, start: PhysicalOffset, topic: &str) {
         if !self.has_applied(start) {
             self.remove_topic(now, topic);
         }
     }
 
-    /// Forgets the pairs that are not to be kept.
+    /// Removes all pairs for which `keep` returns false.
     pub fn retain(&mut self, now: Millis, keep: impl Fn(&TopicGroup) -> bool) {
         if let Some(unlogged) = &mut self.unlogged {
             unlogged.extend(entries(&self.committed).filter(|(key, _)| !keep(key)));
@@ -322,13 +324,14 @@ impl ConsumerOffsets {
         self.mark_changed(now);
     }
 
-    /// Everything that the log of the DLedger group says before is in the table; none outside of such a group.
+    /// Returns the commit log offset before which all offset records have been applied, or `None` outside a DLedger
+    /// group.
     #[must_use]
     pub fn log_position(&self) -> Option<PhysicalOffset> {
         self.log_position
     }
 
-    /// Whether what the log says there is in the table.
+    /// Returns whether the table already reflects the record at commit log offset `start`.
     #[must_use]
     pub fn has_applied(&self, start: PhysicalOffset) -> bool {
         self.log_position.is_some_and(|position| start < position)
@@ -339,18 +342,19 @@ impl ConsumerOffsets {
         self.log_position = position;
     }
 
-    /// This member leads its group: the log is to say the whole table, then what changes. Or it leads no more.
+    /// Starts or stops tracking changes for the commit log when this member gains or loses DLedger leadership. A new
+    /// leader first logs the whole table, then only changes.
     pub fn set_change_logging(&mut self, is_leader: bool) {
         self.unlogged = is_leader.then(|| entries(&self.committed).collect());
     }
 
-    /// Whether there is something that the log does not say.
+    /// Returns whether any change still has to be written to the commit log.
     #[must_use]
     pub fn has_unlogged(&self) -> bool {
         self.unlogged.as_ref().is_some_and(|unlogged| !unlogged.is_empty())
     }
 
-    /// Some of that, about so many bytes long.
+    /// Takes unlogged changes for one commit log record of roughly `bytes` bytes.
     pub fn take_unlogged(&mut self, bytes: usize) -> OffsetTable {
         const ENTRY_OVERHEAD_BYTES: usize = 32;
         let (mut table, mut taken) = (OffsetTable::new(), 0);
@@ -361,7 +365,8 @@ impl ConsumerOffsets {
             taken += key.topic.len() + key.group.len() + ENTRY_OVERHEAD_BYTES;
             table.entry(key).or_default().insert(queue, offset.unwrap_or(DELETED_OFFSET));
         }
-        // A member may apply this record to a copy that reflects later deletions; see `apply`.
+        // Include the lite topic deletion count, because a member may apply this record to a table that already
+        // reflects later deletions; see `apply`.
         if table.keys().any(|key| lite::split(&key.topic).is_some()) {
             let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
             let count = self.committed(&key, LITE_DELETIONS).unwrap_or(DELETED_OFFSET);
@@ -370,7 +375,7 @@ impl ConsumerOffsets {
         table
     }
 
-    /// Their record was not written.
+    /// Marks entries as unlogged again after their record failed to be written.
     pub fn requeue_unlogged(&mut self, table: &OffsetTable) {
         if let Some(unlogged) = &mut self.unlogged {
             unlogged.extend(entries(table));
@@ -398,7 +403,8 @@ impl ConsumerOffsets {
         self.changes.record_change();
     }
 
-    /// Positions were moved back or deleted, which no older copy is to undo. Java's copies know it by the version.
+    /// Records that offsets were rewound or deleted, so that an older copy of the table cannot undo this. The data
+    /// version also advances, because Java brokers compare only that.
     fn record_rewind(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
         if self.log_position.is_none() {
             self.rewinds.record(now, keys);
@@ -420,13 +426,13 @@ fn entries(table: &OffsetTable) -> impl Iterator<Item = (TopicGroup, QueueId)> {
     table.iter().flat_map(|(key, queues)| queues.keys().map(|queue| (key.clone(), *queue)))
 }
 
-/// What a group has in flight of a queue.
+/// The messages of one queue that were delivered to a group but not yet acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InFlight {
-    /// The first of them, or `next`.
+    /// The offset of the oldest in-flight message, or `next` if there is none.
     pub oldest: QueueOffset,
-    /// How many.
+    /// The number of in-flight messages.
     pub messages: i64,
-    /// Where the group goes on.
+    /// The offset of the next message to deliver.
     pub next: QueueOffset,
 }

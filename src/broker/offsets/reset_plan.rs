@@ -1,7 +1,8 @@
-//! Whether a reset of a group's offsets is a skip or a rewind, for each queue. Pure.
+//! Classification of an offset reset as a skip or a rewind, per queue. The module performs no I/O.
 //!
-//! A skip discards the queue's messages in flight and its retries. A rewind keeps every unacknowledged message. A queue whose offset does not change
-//! follows the rest of the request: a rewind leaves an idle queue at its end, and that must not discard the retries of this queue.
+//! A skip discards the queue's in-flight messages and retries. A rewind keeps every unacknowledged message. A queue
+//! whose offset does not change is classified like the rest of the request: a rewind leaves an idle queue at its end,
+//! and must not discard that queue's retries.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,10 +10,11 @@ use std::sync::Arc;
 use crate::broker::engine::request::RequestId;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
-/// A time that is at most this old means "now". It allows for the connection setup of a tool and for a small clock skew.
+/// A time that is at most this old means "now". It allows for the connection setup of a tool and for a small clock
+/// skew.
 const NOW_WITHIN_MILLIS: i64 = 5_000;
 
-/// Where the operator has asked to move the group.
+/// The target of an offset reset, as requested by the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResetTarget {
     /// The end of each queue, as with `mqadmin skipAccumulatedMessage`.
@@ -28,11 +30,11 @@ pub enum ResetTarget {
 pub struct QueueReset {
     /// The queue.
     pub queue: QueueId,
-    /// The group's position before the reset.
+    /// The consumer offset before the reset.
     pub from: QueueOffset,
-    /// Its new offset.
+    /// The consumer offset after the reset.
     pub to: QueueOffset,
-    /// The end of the queue.
+    /// The max offset of the queue.
     pub end: QueueOffset,
 }
 
@@ -43,7 +45,8 @@ pub fn skipped_queues(target: ResetTarget, moves: &[QueueReset], now: Millis) ->
     let is_to_end = !is_past && moves.iter().all(|reset| reset.to >= reset.end);
     let (any_back, any_forward) =
         (moves.iter().any(|reset| reset.to < reset.from), moves.iter().any(|reset| reset.to > reset.from));
-    // Consumers may have passed the end that a skip has found by the time it is applied.
+    // A reset to the end always skips, even if consumers have moved past the looked-up max offset by the time it is
+    // applied.
     let skips_all = target == ResetTarget::End || !any_back && (any_forward || is_to_end);
     let mut ranges: Vec<Range<i32>> = Vec::new();
     for id in moves.iter().filter(|reset| skips_all || reset.to > reset.from).map(|reset| reset.queue.0) {
@@ -55,10 +58,10 @@ pub fn skipped_queues(target: ResetTarget, moves: &[QueueReset], now: Millis) ->
     ranges
 }
 
-/// A search for the offsets of one time.
+/// A store lookup of the queue offsets that correspond to the timestamp of an offset reset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetSearch {
-    /// Who waits.
+    /// The request that waits for the result.
     pub to: RequestId,
     /// The group whose offsets will be reset.
     pub group: Arc<str>,
@@ -74,7 +77,8 @@ pub struct OffsetSearch {
 mod tests {
     use super::*;
 
-    /// Each queue ends at 9, and moves from the first offset to the second.
+    /// Returns the skipped queue ranges as text. Each element of `moves` is the (from, to) of one queue with max offset
+    /// 9.
     fn skipped(target: ResetTarget, moves: &[(i64, i64)]) -> String {
         let moves = moves.iter().zip(0..).map(|((from, to), id)| QueueReset {
             queue: QueueId(id),

@@ -1,33 +1,36 @@
-//! Pairs of topic and group whose positions were moved back or deleted. Pure.
+//! Times at which the consumer offsets of topic-group pairs were last rewound or deleted. The module performs no I/O.
 //!
-//! Of two positions the further one is the newer one, but for these: a copy of the table that does not know of it would bring the old position again.
+//! When two offset tables are merged, the higher offset normally counts as newer. Without these records, a table that
+//! missed a rewind or deletion would restore the old offset.
 
 use std::collections::BTreeMap;
 
 use super::TopicGroup;
 use crate::protocol::ids::Millis;
 
-/// So many of the newest are kept, and up to twice as many. A copy that was away for longer than these may undo one.
+/// Number of newest rewinds kept when the map is trimmed, which happens above twice this size. A broker that was
+/// offline for more rewinds than this may undo one.
 const REWINDS_RETAINED: usize = 500;
 
-/// When each of them was, last.
+/// The time of the last rewind or deletion of each topic-group pair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rewinds(BTreeMap<TopicGroup, Millis>);
 
 impl Rewinds {
-    /// From `{"topic@group":time}`.
+    /// Converts from the file format `{"topic@group":time}`.
     #[must_use]
     pub fn from_file(table: BTreeMap<String, i64>) -> Rewinds {
         Rewinds(table.into_iter().filter_map(|(key, at)| Some((TopicGroup::from_file(&key)?, Millis(at)))).collect())
     }
 
-    /// To that.
+    /// Converts to the file format `{"topic@group":time}`.
     #[must_use]
     pub fn to_file(&self) -> BTreeMap<String, i64> {
         self.0.iter().map(|(key, at)| (key.to_string(), at.0)).collect()
     }
 
-    /// It happened now, though the clock may have gone back since the last time.
+    /// Records a rewind or deletion of `keys` at `now`. A pair's timestamp still increases if the clock has gone
+    /// backwards.
     pub fn record(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
         for key in keys {
             let last = self.0.entry(key).or_default();
@@ -36,7 +39,7 @@ impl Rewinds {
         self.trim();
     }
 
-    /// What another table knows is known here, too.
+    /// Merges another table's rewinds, keeping the later time for each pair.
     pub fn merge(&mut self, other: Rewinds) {
         for (key, at) in other.0 {
             let last = self.0.entry(key).or_default();
@@ -45,19 +48,19 @@ impl Rewinds {
         self.trim();
     }
 
-    /// When the positions of a pair were moved back or deleted last; 0 when that is not known.
+    /// Returns when a pair's offsets were last rewound or deleted, or 0 if that is unknown.
     #[must_use]
     pub fn last_rewind(&self, key: &TopicGroup) -> Millis {
         self.0.get(key).copied().unwrap_or_default()
     }
 
-    /// Whether there is none.
+    /// Returns whether no rewinds are recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The pairs whose last time another table does not know.
+    /// Returns the pairs whose latest rewind is missing from `other`.
     pub fn unknown_to<'a>(&'a self, other: &'a Rewinds) -> impl Iterator<Item = &'a TopicGroup> {
         self.0.iter().filter(|(key, at)| other.last_rewind(key) < **at).map(|(key, _)| key)
     }

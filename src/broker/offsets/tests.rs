@@ -1,4 +1,4 @@
-//! Offsets in their file, and between the brokers of a group.
+//! Tests of consumer offset persistence and of merging offsets between the brokers of a group.
 
 use super::*;
 
@@ -50,7 +50,7 @@ fn each_offset_change_is_logged_once_in_a_dledger_group() {
     let mut offsets = ConsumerOffsets::default();
     offsets.commit(Millis(0), "t", "old", QUEUE, QueueOffset(1));
     offsets.commit(Millis(0), "t", "g", QUEUE, QueueOffset(4));
-    assert!(!offsets.has_unlogged(), "it leads no group");
+    assert!(!offsets.has_unlogged(), "only a DLedger leader logs changes");
     offsets.set_change_logging(true);
     let mut other = ConsumerOffsets::default();
     while offsets.has_unlogged() {
@@ -58,7 +58,7 @@ fn each_offset_change_is_logged_once_in_a_dledger_group() {
     }
     assert_eq!(other.committed, offsets.committed);
     offsets.commit(Millis(2), "t", "g", QUEUE, QueueOffset(4));
-    assert!(!offsets.has_unlogged(), "who stands still costs nothing");
+    assert!(!offsets.has_unlogged(), "an unchanged offset is not logged");
     offsets.commit(Millis(2), "t", "g", QUEUE, QueueOffset(5));
     offsets.remove_group(Millis(2), "old");
     let lost = offsets.take_unlogged(usize::MAX);
@@ -85,7 +85,7 @@ fn committed_offset(offsets: &ConsumerOffsets, group: &str) -> Option<i64> {
     offsets.committed.get(&TopicGroup::key("t", group))?.get(&QUEUE).map(|offset| offset.0)
 }
 
-/// As another broker reads it, or the same one after a restart.
+/// Serializes and reloads the table, as replication or a restart does.
 fn copy(offsets: &ConsumerOffsets) -> ConsumerOffsets {
     ConsumerOffsets::from_json(&offsets.to_json()).unwrap()
 }
@@ -103,12 +103,12 @@ fn a_stale_slave_does_not_undo_resets_or_deletions() {
     let mut master = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
     let mut slave = copy(&master);
     master.reset(Millis(10), "t", "reset", QUEUE, QueueOffset(100));
-    // As `mqadmin` moves a group without consumers.
+    // This is how `mqadmin` resets a group that has no online consumers.
     master.commit(Millis(10), "t", "back", QUEUE, QueueOffset(100));
     master.remove_group(Millis(10), "gone");
     master.remove_group(Millis(10), "again");
     master.commit(Millis(11), "t", "again", QUEUE, QueueOffset(3));
-    // Consumers went on at the slave, which says so with newer versions than the master has.
+    // Consumers continue on the slave, so its data version becomes newer than the master's.
     for offset in 0..1_000 {
         slave.commit(Millis(20), "t", "on", QUEUE, QueueOffset(501 + offset));
     }
@@ -130,7 +130,7 @@ fn a_stale_slave_does_not_undo_resets_or_deletions() {
     let mut slave = copy(&slave);
     slave.sync_from_master(copy(&master));
     check(&slave);
-    // And the other way round: the master has lost its last moments.
+    // The opposite case: the master has lost its latest changes and recovers them from the slave.
     let mut older = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
     older.merge_from_slave(Millis(40), copy(&slave), |_| true);
     check(&older);
@@ -167,7 +167,7 @@ fn a_follower_mirrors_the_offsets_of_its_leader() {
         table.set_log_position(Some(PhysicalOffset(position)));
         copy(&table)
     };
-    // Deleted while it was away; the record comes later.
+    // Group `gone` was deleted while the member was offline, and the leader's table arrives before the deletion record.
     let mut member = table_at_position(&[("gone", 5), ("g", 5)], 10);
     member.sync_from_master(table_at_position(&[("g", 6)], 50));
     assert_eq!(
@@ -175,13 +175,13 @@ fn a_follower_mirrors_the_offsets_of_its_leader() {
         (None, Some(6), Some(PhysicalOffset(50)))
     );
     assert!(member.has_applied(PhysicalOffset(49)) && !member.has_applied(PhysicalOffset(50)));
-    // The topic was made again before the leader's table came.
+    // An old deletion record is ignored: the topic was recreated before the leader's table arrived.
     member.on_topic_deleted(Millis(1), PhysicalOffset(40), "t");
     assert_eq!(committed_offset(&member, "g"), Some(6));
-    // Still under way from a leader that was deposed.
+    // A delayed table from a deposed leader is ignored.
     member.sync_from_master(table_at_position(&[("gone", 5)], 49));
     assert_eq!((committed_offset(&member, "gone"), committed_offset(&member, "g")), (None, Some(6)));
-    // An older release says no position.
+    // A leader on an older release reports no log position.
     member.sync_from_master(table(&[("g", 8)]));
     member.sync_from_master(table(&[]));
     assert_eq!((committed_offset(&member, "g"), member.log_position()), (Some(8), Some(PhysicalOffset(50))));

@@ -1,6 +1,8 @@
-//! ACK_MESSAGE (200051), BATCH_ACK_MESSAGE (200151), CHANGE_MESSAGE_INVISIBLETIME (200053).
+//! Acks and changes of the invisible time: ACK_MESSAGE (200051), BATCH_ACK_MESSAGE (200151),
+//! CHANGE_MESSAGE_INVISIBLETIME (200053).
 //!
-//! A lease is found by its message, not by its checkpoint as in Java, so every handle of a delivery is valid until that delivery is over.
+//! A lease (the state of one in-flight message) is looked up by its message, not by its checkpoint as in Java. Every
+//! receipt handle of a delivery therefore stays valid until that delivery ends.
 
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::json;
 use crate::protocol::pop::{BATCH_MAX, Handle, ORDERED_REVIVE_QUEUE};
 
-/// Checkpoints that one batch may name.
+/// Maximum number of checkpoints that one batch ack may name.
 const BATCH_ACKS_MAX: usize = 4_096;
 
 impl PopService {
@@ -32,7 +34,7 @@ impl PopService {
         Ok(ok())
     }
 
-    /// As in Java, offsets that name no message are passed over.
+    /// Handles a batch ack. As in Java, offsets that name no message are ignored.
     pub fn batch_ack(&mut self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
         let body_error = |error: json::JsonError| Error::Body { code: command.code, reason: error.to_string() };
         let body = Some(command.body.to_bytes()).filter(|body| !body.is_empty());
@@ -42,7 +44,8 @@ impl PopService {
             return Err(Error::NoMessage { reason: "the batch has no acks".to_owned() });
         }
         if acks.len() > BATCH_ACKS_MAX || acks.iter().any(|ack| ack.offsets().nth(BATCH_MAX).is_some()) {
-            let reason = format!("a batch has {BATCH_ACKS_MAX} acks of {BATCH_MAX} messages at most");
+            let reason =
+                format!("a batch may have at most {BATCH_ACKS_MAX} acks, each for at most {BATCH_MAX} messages");
             return Err(Error::InvalidParameter { reason });
         }
         for ack in &acks {
@@ -61,7 +64,7 @@ impl PopService {
         Ok(ok())
     }
 
-    /// An ack that comes twice or too late is no error, as in Java.
+    /// Acknowledges one message. As in Java, a duplicate or late ack is not an error.
     fn acknowledge(
         &mut self,
         handle_key: &CheckpointKey,
@@ -84,7 +87,8 @@ impl PopService {
         Ok(())
     }
 
-    /// A message is done with; who has waited for that gets the next ones.
+    /// Ends the lease of a message, and wakes waiting polls if that unblocks the queue or brings it within the
+    /// in-flight limit.
     pub fn finish_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
         let blocked_and_saturated = |service: &PopService| {
             service.leases.cursor(queue).map(|cursor| (cursor.is_blocked(), is_saturated(cursor, &cx.turn.config.pop)))
@@ -113,7 +117,8 @@ impl PopService {
             Some((_, checkpoint, _)) if is_exact && checkpoint.key.visible_at() != handle_key.visible_at() => {
                 return Err(lease_ended());
             }
-            // A Proxy extends what its consumer may never have got, and an ordered queue would stand still.
+            // Only an ordered pop keeps its attempt id. A Proxy extends messages that its consumer may never have
+            // received, and the ordered queue would stall if a repeated pop could not get them again.
             Some((_, checkpoint, lease)) => {
                 (checkpoint.key.clone(), lease, checkpoint.attempt_id.clone().filter(|_| checkpoint.key.is_ordered))
             }
@@ -138,7 +143,7 @@ impl PopService {
             ..previous_key
         };
         let response_header = match key.is_ordered {
-            // Java knows an ordered pop by its time.
+            // Java identifies an ordered pop by its pop time, so the response keeps the original one.
             true => ChangeInvisibleResponse {
                 pop_time: handle_key.pop_time,
                 invisible_time: key.visible_at().since(handle_key.pop_time),
@@ -163,14 +168,14 @@ fn group_queue(topic: &str, group: &str, id: QueueId, cx: &Context<'_>) -> Group
     GroupQueue { topic_group: TopicGroup { topic, group }, id }
 }
 
-/// The checkpoint that a handle names.
+/// Parses a receipt handle into the key of its checkpoint.
 fn key_from_handle(handle: &str, queue: GroupQueue) -> Result<CheckpointKey, Error> {
     let handle = Handle::parse(handle).map_err(|error| Error::Failed { reason: error.to_string() })?;
     let Handle { start, pop_time, invisible_time, revive_queue, .. } = handle;
     Ok(CheckpointKey { start, pop_time, invisible_time, revive_queue, is_ordered: handle.is_ordered(), queue })
 }
 
-/// Whether there can be such a message.
+/// Checks that the topic and queue exist and that `offset` is within the queue's range.
 fn check_message_exists(
     GroupQueue { topic_group, id }: &GroupQueue,
     offset: QueueOffset,

@@ -1,11 +1,12 @@
-//! The response to a deletion or a reset waits until the log has its effects on consumers.
+//! Responses to deletions and offset resets, held until the effects on consumers are durable in the commit log.
 //!
 //! ```text
-//! the changed table is safe (answering.rs) -> discards and offsets are in their files, or in the log of a DLedger group
-//!   -> the ends of leases are appended -> the log is synced and replicated -> response
+//! the changed table is durable (responses/) -> discards and offsets are in their files, or in a DLedger group's log
+//!   -> the acks that end the leases are appended -> the log is flushed and replicated -> response
 //! ```
 //!
-//! Otherwise a crash or a failover right after the response would bring back old checkpoints or offsets and undo the operation.
+//! Otherwise a crash or a failover right after the response would bring back old checkpoints or offsets and undo the
+//! operation.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::broker::metadata::persistence::ConfigFile;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Moment;
 
-/// Admin requests that are not answered yet. Admission limits their number, as that of all requests.
+/// Admin requests that have no response yet. Admission control limits their number, as it does for all requests.
 #[derive(Debug, Default)]
 pub(super) struct AdminResponses {
     expected: BTreeMap<RequestId, ExpectedResponse>,
@@ -23,9 +24,9 @@ pub(super) struct AdminResponses {
 
 #[derive(Debug)]
 pub(super) struct ExpectedResponse {
-    /// The tenure that applies the operation. If that one ends early, its records may be missing.
+    /// The run of the POP service that applies the operation. If that run ends early, its records may be missing.
     pub(super) service_id: u64,
-    /// The files that are still to be awaited, last first.
+    /// The files that must still be saved before the response is sent. They are awaited from last to first.
     pub(super) files: Vec<ConfigFile>,
 }
 
@@ -35,7 +36,7 @@ pub(super) struct HeldResponse {
     pub(super) response: Command,
     pub(super) service_id: u64,
     pub(super) since: Moment,
-    /// When it has to be examined again without any event.
+    /// The time at which the response must be checked again even if no event occurs.
     pub(super) due: Moment,
 }
 

@@ -1,4 +1,5 @@
-//! Where a group begins, and what follows when somebody else moves it.
+//! Cursor management: a group's initial offset, and the effects of offset resets, deletions and recovery on its
+//! cursors.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use crate::protocol::topic_name;
 use crate::store::{Range, ReadError, ReadMode, View};
 
 impl PopService {
-    /// Sees to it that a group has a cursor within the queue's `range`, in step with its committed offset. A new group
-    /// gets none yet if its first offset has to be read from disk; see [`initial_offset_by_age`].
+    /// Ensures that a group has a cursor that is within the queue's `range` and consistent with its committed offset. A
+    /// new group gets no cursor yet if its initial offset has to be read from disk; see [`initial_offset_by_age`].
     pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: Range, from_oldest: bool, cx: &mut Context<'_>) {
         let (GroupQueue { topic_group, id }, now) = (queue, cx.turn.time.wall);
         cx.offsets.take_reset(&topic_group.topic, &topic_group.group, *id);
@@ -29,18 +30,19 @@ impl PopService {
             let Some(start) = start else { return };
             self.create_cursor(queue, start, cx);
         }
-        // A crash has taken the end of the queue. At a slave the master still has it.
+        // A cursor past the max offset means that a crash lost the end of the queue. A slave keeps the cursor, because
+        // its master still has those messages.
         if self.can_write && self.leases.cursor_mut(queue).next > range.max {
             cx.offsets.commit(now, &topic_group.topic, &topic_group.group, *id, range.max);
             self.reset_to_committed(queue, cx);
         }
     }
 
-    /// A new group begins at the offset that a read has found, unless the group or the queue has changed meanwhile.
+    /// Starts a new group at the offset that a read has found, unless the group or the queue changed during the read.
     pub fn start_new_group_at(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
         let is_new = self.leases.cursor(queue).is_none()
             && cx.offsets.committed(&queue.topic_group, queue.id).is_none_or(|at| at.0 < 0);
-        // A broker that cannot create groups now serves them without an entry in its table.
+        // A broker that cannot create groups right now serves them without an entry in its group table.
         let may_be_unlisted = cx.turn.is_slave() || cx.catalogue.uncommitted.is_full();
         let exists = (may_be_unlisted || cx.catalogue.groups.get(&queue.topic_group.group).is_some())
             && start < cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max;
@@ -55,17 +57,19 @@ impl PopService {
         self.on_cursor_moved(queue, cx);
     }
 
-    /// A cursor has moved on, or one of its leases has ended.
+    /// Commits the group's offset, now or in a later round, after its cursor has advanced or one of its leases has
+    /// ended.
     pub fn on_cursor_moved(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
         self.commits.moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
     }
 
-    /// The group goes on where the table of offsets says. Ordered messages in flight are forgotten; others still come again, as in Java.
+    /// Moves the cursor to the committed offset. Ordered in-flight messages are dropped; the others are still
+    /// redelivered, as in Java.
     pub fn reset_to_committed(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
         self.reset_to_committed_keeping(queue, QueueOffset(0), cx);
     }
 
-    /// The same, but ordered messages before `keep_before` stay in flight too.
+    /// Moves the cursor like `reset_to_committed`, but also keeps the ordered messages before `keep_before` in flight.
     fn reset_to_committed_keeping(&mut self, queue: &GroupQueue, keep_before: QueueOffset, cx: &Context<'_>) {
         let Some(offset) = cx.offsets.committed(&queue.topic_group, queue.id) else { return self.drop_cursor(queue) };
         let cursor = self.leases.cursor_mut(queue);
@@ -128,7 +132,8 @@ impl PopService {
         self.earliest_pop_time = self.earliest_pop_time.max(latest.plus(1));
     }
 
-    /// The handles of a deleted group become void. Its messages in flight wait for a new group of that name, as its offsets do.
+    /// Invalidates the receipt handles of a deleted group. Its in-flight messages are kept for a new group of the same
+    /// name, as its offsets are.
     fn revoke_deliveries(&mut self, group: &Arc<str>, cx: &Context<'_>) {
         let group_checkpoints =
             self.leases.checkpoints().values().filter(|checkpoint| checkpoint.key.queue.topic_group.group == *group);
@@ -144,14 +149,15 @@ impl PopService {
         }
     }
 
-    /// The log is read. Either it or the table of offsets may know of more pops than the other.
+    /// Merges the cursors replayed from the revive topic with the committed offsets. Either source may be ahead of the
+    /// other.
     pub fn reconcile_cursors(&mut self, cx: &mut Context<'_>) {
         for queue in self.queues_where(&|_, _| true) {
             let committed = cx.offsets.committed(&queue.topic_group, queue.id);
             let end = cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max;
             let cursor = self.leases.cursor_mut(&queue);
             if cursor.next > end {
-                // Of a topic that was deleted.
+                // The cursor belongs to a topic that was deleted.
                 self.drop_cursor(&queue);
             } else if cursor.next.0 == 0 && cursor.in_flight() == 0 {
                 self.leases.remove_cursor(&queue);
@@ -159,17 +165,19 @@ impl PopService {
                 (cursor.next, cursor.committed) = (cursor.next.max(committed.unwrap_or_default()), committed);
                 let finished: Vec<_> = cursor.pinned().take_while(|offset| Some(*offset) < committed).collect();
                 finished.into_iter().for_each(|offset| self.release(&queue, offset));
-                // The log may have copies in a retry topic that are not safe yet.
+                // The log may hold copies in a retry topic that are not durable yet, so the offset waits for a commit
+                // round.
                 self.commits.on_message_copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
                 self.on_cursor_moved(&queue, cx);
             }
         }
     }
 
-    /// What Java's file says of a queue counts when the log knows no better and the group still stands there.
+    /// Imports Java's `consumerOrderInfo.json`. A queue's entry applies only if the revive topic has nothing newer and
+    /// the group's committed offset is still at the entry's first message.
     pub fn import_order_info(&mut self, content: &[u8], cx: &Context<'_>) {
         let queues = order_info::read(content, cx.turn.time).unwrap_or_else(|error| {
-            tracing::warn!(broker = %cx.turn.identity, %error, "consumerOrderInfo.json not read: ordered messages may come again early");
+            tracing::warn!(broker = %cx.turn.identity, %error, "cannot parse consumerOrderInfo.json; ordered messages that were in flight may be redelivered early");
             Vec::new()
         });
         for checkpoints in queues {
@@ -186,7 +194,8 @@ impl PopService {
         }
     }
 
-    /// A lease of Java's may be the first that is heard of a group in a queue.
+    /// Creates a missing cursor at the committed offset. A lease made by a Java broker may be the first sign that a
+    /// group pops a queue.
     pub fn init_cursor_from_committed(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
         if self.leases.cursor(queue).is_none() {
             let cursor = self.leases.cursor_mut(queue);
@@ -201,7 +210,8 @@ impl PopService {
     }
 }
 
-/// Where a group begins that has never read a queue (Java: `getInitOffset`). `None` if the page cache does not tell.
+/// Returns the offset at which a group starts in a queue that it has never read (Java: `getInitOffset`), or `None` if
+/// finding it needs data that is not in the page cache.
 fn initial_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Turn) -> Option<QueueOffset> {
     if from_oldest || topic_name::is_retry(&queue.topic_group.topic) {
         Some(range.min)
@@ -212,8 +222,8 @@ fn initial_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Tu
     }
 }
 
-/// The first offset of a new group in a queue of which nothing has expired. The group skips to the last message only if
-/// the first one is known to be old.
+/// Returns the initial offset of a new group in a queue from which no message has expired. The group skips to the last
+/// message only if the first one is known to be old.
 pub(super) fn initial_offset_by_age(
     view: &View,
     queue: &GroupQueue,

@@ -1,4 +1,5 @@
-//! Messages that were read become leases and answers, unless their group has moved meanwhile.
+//! Delivery of popped messages. The messages of a read become leases and responses, unless the group's cursor moved
+//! during the read.
 
 use std::borrow::Cow;
 
@@ -23,15 +24,11 @@ use crate::protocol::pop::{Handle, OffsetInfos, Source};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{self, BodyCrc, NewRecord, RecordView};
 
-/// A poll goes on over messages that it does not want for so long after its time is over.
+/// How long after its deadline a poll may keep scanning past messages that its filter rejects.
 const OVERTIME_MILLIS: i64 = 200;
 
 impl PopService {
-    pub fn deliver(
-        &mut self,
-        ReadResult { topic_group, initial_offsets: starts, batches }: ReadResult,
-        cx: &mut Context<'_>,
-    ) {
+    pub fn deliver(&mut self, ReadResult { topic_group, initial_offsets, batches }: ReadResult, cx: &mut Context<'_>) {
         self.polls.reads_in_progress -= 1;
         self.polls.wake(&topic_group);
         let reading = self
@@ -41,7 +38,7 @@ impl PopService {
         match batches {
             _ if reading != Some(ReadState::InProgress) => {}
             Ok(batches) => {
-                starts.iter().for_each(|(queue, start)| self.start_new_group_at(queue, *start, cx));
+                initial_offsets.iter().for_each(|(queue, start)| self.start_new_group_at(queue, *start, cx));
                 batches.into_iter().for_each(|batch| self.deliver_batch(&topic_group, batch, cx));
             }
             Err(reason) => {
@@ -55,21 +52,22 @@ impl PopService {
     fn deliver_batch(&mut self, topic_group: &TopicGroup, mut batch: PollBatch, cx: &mut Context<'_>) {
         let (to, kind) = (batch.poll.to, batch.poll.kind);
         let is_current =
-            kind != PollKind::Pop || batch.queue_batches.iter().all(|portion| self.is_current(portion, &batch));
+            kind != PollKind::Pop || batch.queue_batches.iter().all(|queue_batch| self.is_current(queue_batch, &batch));
         if !is_current || !self.polls.iter_for(topic_group).any(|poll| poll.to == to) {
             return;
         }
-        // A queue that cannot be read on is not tried over and over.
-        let is_stuck = batch.queue_batches.iter().any(|portion| portion.scanned.is_empty() && portion.lost.is_empty());
+        // If the read made no progress in a queue, the poll ends instead of repeating that read forever.
+        let is_stuck =
+            batch.queue_batches.iter().any(|queue_batch| queue_batch.scanned.is_empty() && queue_batch.lost.is_empty());
         let pop_time = self.pop_time(&batch, cx.turn);
-        for portion in &batch.queue_batches {
-            portion.lost.iter().for_each(|offset| self.drop_lost_message(&portion.queue, *offset, cx));
+        for queue_batch in &batch.queue_batches {
+            queue_batch.lost.iter().for_each(|offset| self.drop_lost_message(&queue_batch.queue, *offset, cx));
         }
         match kind {
             PollKind::Pop => self.lease_batch(&mut batch, pop_time, cx),
             PollKind::Notification | PollKind::Peek => self.record_scanned_offsets(topic_group, &batch),
         }
-        batch.queue_batches.retain(|portion| !portion.messages.is_empty());
+        batch.queue_batches.retain(|queue_batch| !queue_batch.messages.is_empty());
         if !batch.queue_batches.is_empty() {
             let response = match kind {
                 PollKind::Notification => notification_response(true, false),
@@ -84,19 +82,20 @@ impl PopService {
         self.polls.take(topic_group, &|poll| poll.to == to);
     }
 
-    /// Whether the group stands where it stood when the read began.
-    fn is_current(&self, portion: &QueueBatch, batch: &PollBatch) -> bool {
-        let Some(cursor) = self.leases.cursor(&portion.queue) else { return false };
+    /// Returns whether the group's cursor and leases in the queue are unchanged since the read began.
+    fn is_current(&self, queue_batch: &QueueBatch, batch: &PollBatch) -> bool {
+        let Some(cursor) = self.leases.cursor(&queue_batch.queue) else { return false };
         let checkpoint =
-            |message: &PoppedMessage| self.leases.find(&portion.queue, message.lease.offset).map(|(id, ..)| id);
-        cursor.next == portion.scanned.start
+            |message: &PoppedMessage| self.leases.find(&queue_batch.queue, message.lease.offset).map(|(id, ..)| id);
+        cursor.next == queue_batch.scanned.start
             && (batch.is_resent || !(batch.poll.is_ordered && cursor.is_blocked()))
-            && portion.messages.iter().all(|message| {
+            && queue_batch.messages.iter().all(|message| {
                 message.previous_checkpoint.is_none() || message.previous_checkpoint == checkpoint(message)
             })
     }
 
-    /// Now, but later than any checkpoint that it replaces: pop times tell the checkpoints of a message apart.
+    /// Returns the pop time for a batch: the current time, but later than that of any checkpoint that the batch
+    /// replaces, because the pop time distinguishes the checkpoints of one message.
     fn pop_time(&self, batch: &PollBatch, turn: &Turn) -> Millis {
         let replaced = batch.queue_batches.iter().flat_map(|QueueBatch { queue, messages, .. }| {
             messages.iter().filter_map(|message| self.leases.find(queue, message.lease.offset))
@@ -109,18 +108,19 @@ impl PopService {
     fn record_scanned_offsets(&mut self, topic_group: &TopicGroup, batch: &PollBatch) {
         let mut all = self.polls.get_mut(topic_group).into_iter().flat_map(|subscription| &mut subscription.waiting);
         if let Some(waiting) = all.find(|waiting| waiting.poll.to == batch.poll.to) {
-            waiting
-                .scanned_to
-                .extend(batch.queue_batches.iter().map(|portion| (portion.queue.clone(), portion.scanned.end)));
+            waiting.scanned_to.extend(
+                batch.queue_batches.iter().map(|queue_batch| (queue_batch.queue.clone(), queue_batch.scanned.end)),
+            );
         }
     }
 
     fn lease_batch(&mut self, batch: &mut PollBatch, pop_time: Millis, cx: &mut Context<'_>) {
         let (poll, now) = (&batch.poll, cx.turn.time.steady);
-        for QueueBatch { queue, messages, scanned: covered, .. } in &mut batch.queue_batches {
-            self.leases.cursor_mut(queue).next = covered.end;
+        for QueueBatch { queue, messages, scanned, .. } in &mut batch.queue_batches {
+            self.leases.cursor_mut(queue).next = scanned.end;
             for PoppedMessage { lease, previous_checkpoint: previous, .. } in messages.iter_mut() {
-                // It may have been copied forward during the read.
+                // Look the lease up again: the message may have been copied to the topic of kept messages during the
+                // read.
                 let previous = previous.and_then(|_| self.leases.find(queue, lease.offset));
                 *lease = previous.map_or(*lease, |(.., lease)| lease);
                 if !batch.is_resent {
@@ -154,31 +154,32 @@ impl PopService {
                 cx.stats.delivered.add(now, messages.len() as u64);
                 cx.stats.pulls_found.add(now, 1);
             }
-            cx.offsets.pulled(&queue.topic_group.topic, &queue.topic_group.group, queue.id, covered.end);
+            cx.offsets.pulled(&queue.topic_group.topic, &queue.topic_group.group, queue.id, scanned.end);
             self.on_cursor_moved(queue, cx);
         }
     }
 
-    /// The store has a message in flight no more.
+    /// Ends the lease of an in-flight message that the store no longer has, and logs a warning.
     pub fn drop_lost_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
         if self.leases.find(queue, offset).is_some() {
-            tracing::warn!(broker = %cx.turn.identity, of = %queue.topic_group, queue = %queue.id, %offset, "popped message is gone");
+            tracing::warn!(broker = %cx.turn.identity, topic_group = %queue.topic_group, queue = %queue.id, %offset, "an in-flight POP message is no longer in the store and will not be redelivered");
             self.finish_message(queue, offset, cx);
         }
     }
 }
 
-/// The answer with messages.
+/// Builds the response to a pop or peek that found messages.
 fn found_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis, turn: &Turn) -> Command {
     let header = PopResponse { rest_num: batch.remaining_messages as i64, ..pop_header(&batch.poll, pop_time) };
-    let all = batch.queue_batches.iter().flat_map(|portion| &portion.messages);
+    let all = batch.queue_batches.iter().flat_map(|queue_batch| &queue_batch.messages);
     let mut body = BytesMut::with_capacity(all.map(|message| message.record.len()).sum());
     let mut infos = OffsetInfos::default();
     for QueueBatch { queue, messages, .. } in &batch.queue_batches {
         let offsets: Vec<_> = messages.iter().map(|message| message.lease.offset).collect();
         let (source, start) =
             (Source::from_topic(&queue.topic_group.topic), offsets.first().copied().unwrap_or_default());
-        // Clients take the order count for all attempts, and ignore it for a retry that carries its handle.
+        // Clients treat the order count as the total of all attempts, and ignore it for a retried message that carries
+        // its own receipt handle.
         let has_counts_in_header = batch.poll.is_ordered && queue.topic_group.topic == topic_group.topic;
         infos.add(source, queue.id, start, &offsets);
         if has_counts_in_header {
@@ -219,8 +220,9 @@ fn found_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis,
     response
 }
 
-/// Writes a message as one of `queue`. One of a retry topic that is `renamed` to the popped topic carries its handle, which its consumer could
-/// not make then. None when its properties have no room for that.
+/// Encodes a message with the topic and id of `queue`. A retried message that is `renamed` to the popped topic carries
+/// its receipt handle, because the consumer can no longer derive it. Returns `None` if the handle does not fit into the
+/// properties.
 fn encode_rewritten(
     message: &PoppedMessage,
     queue: &GroupQueue,

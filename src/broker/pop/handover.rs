@@ -1,7 +1,8 @@
-//! A slave that has acted for its master could not write. It hands the records to the master that is back, which writes them as its own.
+//! Handover of POP state from an acting master. A slave that acts as master cannot write to the commit log, so it sends
+//! its records to the returning master, which writes them as its own.
 //!
-//! Without them the master goes on at the committed offsets, which is before every message in flight: nothing is lost, but what was
-//! acknowledged behind such a one comes again.
+//! Without the handover, the master resumes at the committed offsets, which precede every in-flight message. Nothing is
+//! lost, but acknowledged messages that follow an in-flight one are redelivered.
 
 use bytes::{Bytes, BytesMut};
 
@@ -15,22 +16,23 @@ use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue};
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::record::{self, BodyCrc};
 
-/// Bytes of the records that a slave hands over; it is all of them or none.
+/// Maximum size of a handover. If the records exceed it, the slave hands over none of them.
 const HANDOVER_BYTES_MAX: usize = 8 << 20;
 
-/// Acks that it keeps for that, of messages that its master had given out.
+/// Maximum number of acks that a slave keeps for the handover, for messages that its master had delivered.
 const ACKS_MAX: usize = 10_000;
 
-/// A record of a slave.
+/// A checkpoint or ack that a slave has handed over.
 #[derive(Debug)]
 pub(super) struct HandoverRecord {
     record: ReviveRecord,
-    /// Of a checkpoint: its group's committed offset at that slave, once the slave has said it.
+    /// For a checkpoint, its group's committed offset at the slave, once the slave has reported it.
     committed: Option<QueueOffset>,
 }
 
 impl PopState {
-    /// The records of a slave that acts; empty when there are none, or too many.
+    /// Returns the encoded records of an acting master. The result is empty if there are none or if they exceed the
+    /// size limit.
     #[must_use]
     pub fn hand_over(&mut self, turn: &Turn) -> Bytes {
         let Some(service) = self.service.as_mut().filter(|service| !service.can_write && service.is_loaded) else {
@@ -41,10 +43,10 @@ impl PopState {
         records.unwrap_or_default()
     }
 
-    /// What the slave at `address` has handed over is kept until this master has read its own log.
+    /// Keeps the records from the slave at `address` until this master has replayed its own revive topic.
     ///
     /// # Errors
-    /// When it is no run of records.
+    /// If `records` is not a sequence of valid revive records.
     pub fn receive_handover(&mut self, address: &str, records: &[u8], turn: &Turn) -> Result<(), String> {
         let read = record::records(records, BodyCrc::Check).map(|stored| {
             let stored = stored.map_err(|error| error.to_string())?;
@@ -56,7 +58,7 @@ impl PopState {
         Ok(())
     }
 
-    /// The offsets of that slave, which it tells afterwards.
+    /// Attaches the consumer offsets, which the slave at `address` reports after its handover, to its checkpoints.
     pub fn record_slave_offsets(&mut self, address: &str, offsets: &ConsumerOffsets) {
         for HandoverRecord { record, committed } in self.handovers.get_mut(address).into_iter().flatten() {
             if let ReviveRecord::Checkpoint { checkpoint, .. } = record {
@@ -67,7 +69,7 @@ impl PopState {
 }
 
 impl PopService {
-    /// A message is acknowledged at a slave. Its master has to hear of it if the log says that it is in flight.
+    /// Remembers an ack at an acting master for the handover, if the commit log shows the message as in flight.
     pub fn record_ack_for_master(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if !self.can_write
             && self.acks_for_master.len() < ACKS_MAX
@@ -92,7 +94,7 @@ impl PopService {
         Some(bytes.freeze())
     }
 
-    /// Does what the slave would have written.
+    /// Applies a record that the slave could not write.
     pub fn apply_handover_record(
         &mut self,
         HandoverRecord { record, committed }: HandoverRecord,
@@ -100,7 +102,8 @@ impl PopService {
     ) {
         match record {
             ReviveRecord::Checkpoint { checkpoint, next: Some(next) } => {
-                // A group that stands further back here was reset or deleted, and the slave has not heard of it.
+                // If the group's offset is lower here than at the slave, the group was reset or deleted without the
+                // slave's knowledge, and the checkpoint is ignored.
                 let GroupQueue { topic_group, id } = &checkpoint.key.queue;
                 if committed.is_some() && cx.offsets.committed(topic_group, *id) >= committed {
                     self.apply_handover_checkpoint(*checkpoint, next, cx);
@@ -119,7 +122,7 @@ impl PopService {
 
     fn apply_handover_checkpoint(&mut self, mut checkpoint: Checkpoint, next: QueueOffset, cx: &mut Context<'_>) {
         let CheckpointKey { queue, pop_time, .. } = checkpoint.key.clone();
-        // The slave had messages that this log has not.
+        // The slave had messages that are missing from this commit log.
         if next > cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max {
             return;
         }
@@ -131,12 +134,12 @@ impl PopService {
             checkpoint.key.revive_queue = NATIVE_REVIVE_QUEUE;
             self.add_checkpoint(Checkpoint { acks_due_by: None, ..checkpoint });
         }
-        // No offset is committed before the next round: a further checkpoint may have earlier messages.
+        // Commit no offset before the next round, because a later checkpoint of the handover may hold earlier messages.
         self.commits.on_message_copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
         self.on_cursor_moved(&queue, cx);
     }
 
     fn pop_time_of(&self, queue: &GroupQueue, offset: QueueOffset) -> Option<Millis> {
-        self.leases.find(queue, offset).map(|(_, current_pop_time, _)| current_pop_time.key.pop_time)
+        self.leases.find(queue, offset).map(|(_, checkpoint, _)| checkpoint.key.pop_time)
     }
 }

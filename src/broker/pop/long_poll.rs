@@ -1,4 +1,4 @@
-//! Pops, notifications and peeks until they are answered, by group and topic (Java: `PopLongPollingService`).
+//! Long polling: pending pops, notifications and peeks, by group and topic (Java: `PopLongPollingService`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -27,31 +27,33 @@ pub(super) struct Poll {
     pub to: RequestId,
     pub connection: ConnectionId,
     pub kind: PollKind,
-    /// None for all.
+    /// The queue to read, or `None` for all queues.
     pub queue: Option<QueueId>,
     pub messages_max: usize,
     pub invisible_time: i64,
     pub is_ordered: bool,
-    /// A new group begins with the oldest message.
+    /// Whether a new group starts at the oldest message.
     pub from_oldest: bool,
     pub attempt_id: Option<Arc<str>>,
     pub tags: TagFilter,
     pub filter: Option<Arc<Filter>>,
-    /// Then it is answered without messages.
+    /// The time at which the poll gets an empty response.
     pub deadline: Moment,
-    /// By how many milliseconds it came too late, if that is more than a delay in the network explains.
+    /// How many milliseconds after its poll time the request arrived, if that is more than network delay explains.
     pub late_millis: Option<i64>,
-    /// It would wait, but too many do.
+    /// Whether the poll asked to be held but is not, because too many polls are waiting.
     pub is_over_limit: bool,
 }
 
 impl Poll {
-    /// The connection that needs room for its messages. A notification carries none.
+    /// Returns the connection that needs buffer space for the messages, or `None` for a notification, which carries
+    /// none.
     pub fn recipient(&self) -> Option<ConnectionId> {
         (self.kind != PollKind::Notification).then_some(self.connection)
     }
 
-    /// Whether it reads a queue of its topic, or of a retry topic. Ordered pops read retries too: the group may have been unordered before.
+    /// Returns whether the poll reads this queue of its topic or of a retry topic. Ordered pops read retries too,
+    /// because the group may have been unordered before.
     pub fn reads_queue(&self, queue: QueueId, is_retry: bool) -> bool {
         is_retry || self.queue.is_none_or(|own| own == queue)
     }
@@ -60,11 +62,12 @@ impl Poll {
 #[derive(Debug)]
 pub(super) struct WaitingPoll {
     pub poll: Arc<Poll>,
-    /// It may repeat a pop whose answer was lost.
+    /// Whether the poll may be the repetition of a pop whose response was lost.
     pub may_be_resent: bool,
-    /// It was not served at some time because its connection had no room.
+    /// Whether the poll was ever skipped because its connection had no buffer space.
     pub was_congested: bool,
-    /// Who only looks moves no cursor, and remembers by itself what it does not want.
+    /// How far a notification or peek has scanned each queue. These polls move no cursor, so they track the messages
+    /// that their filter rejected here.
     pub scanned_to: BTreeMap<GroupQueue, QueueOffset>,
 }
 
@@ -72,39 +75,38 @@ pub(super) struct WaitingPoll {
 pub(super) enum ReadState {
     Idle,
     InProgress,
-    /// The group was moved meanwhile.
+    /// The group's cursor was reset during the read, so the result is discarded.
     Invalidated,
 }
 
 /// The polls of one group for one topic.
 #[derive(Debug)]
 pub(super) struct Subscription {
-    /// In the order in which they are served.
+    /// The waiting polls, in the order in which they are served.
     pub waiting: VecDeque<WaitingPoll>,
     pub read_state: ReadState,
-    /// Its retry topics, v1 and v2.
+    /// The group's retry topics for this topic, in the v1 and v2 naming.
     pub retry_topics: [Arc<str>; 2],
-    /// Pops so far, which take turns with the queue that they begin with.
+    /// A counter of served pops, which rotates the queue that each pop reads first.
     pub pops_served: usize,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Polls {
     subscriptions: BTreeMap<TopicGroup, Subscription>,
-    /// Who reads a topic or a retry topic.
+    /// For each topic or retry topic, the subscriptions that read it.
     readers: BTreeMap<Arc<str>, Vec<TopicGroup>>,
     deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
-    /// How many each peer has.
+    /// The number of polls of each connection.
     by_connection: BTreeMap<ConnectionId, usize>,
-    /// Those to look at.
+    /// The subscriptions to check for messages, in the order in which they were woken.
     woken: VecDeque<TopicGroup>,
     woken_set: BTreeSet<TopicGroup>,
-    /// Reads under way.
     pub reads_in_progress: usize,
 }
 
 impl Polls {
-    /// Polls whose time is not over.
+    /// Returns the number of polls whose deadline has not passed.
     pub fn len(&self) -> usize {
         self.deadlines.len()
     }
@@ -134,7 +136,8 @@ impl Polls {
             for topic in retry_topics.iter().chain([&topic_group.topic]) {
                 self.readers.entry(Arc::clone(topic)).or_default().push(topic_group.clone());
             }
-            // A group that pops seldom is not to begin with the same queue each time.
+            // Seed `pops_served` from the request id, so that a group that rarely pops does not always start with the
+            // same queue.
             Subscription {
                 waiting: VecDeque::new(),
                 read_state: ReadState::Idle,
@@ -152,7 +155,7 @@ impl Polls {
         self.wake(topic_group);
     }
 
-    /// Takes polls of one group and topic away, to be answered.
+    /// Removes and returns the matching polls of one group and topic. The caller must respond to them.
     pub fn take(&mut self, topic_group: &TopicGroup, predicate: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
         let Some(subscription) = self.subscriptions.get_mut(topic_group) else { return Vec::new() };
         let mut taken = Vec::new();
@@ -168,14 +171,14 @@ impl Polls {
         taken
     }
 
-    /// The same of all groups.
+    /// Removes and returns the matching polls of all groups. The caller must respond to them.
     pub fn take_all(&mut self, predicate: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
         let has_match = |topic_group: &&TopicGroup| self.iter_for(topic_group).any(|poll| predicate(poll));
         let topic_groups: Vec<_> = self.subscriptions.keys().filter(has_match).cloned().collect();
         topic_groups.iter().flat_map(|topic_group| self.take(topic_group, predicate)).collect()
     }
 
-    /// Forgets groups that do not poll now.
+    /// Removes the subscriptions and connections that have no polls.
     pub fn remove_idle(&mut self) {
         self.subscriptions
             .retain(|_, subscription| !subscription.waiting.is_empty() || subscription.read_state != ReadState::Idle);
@@ -186,7 +189,8 @@ impl Polls {
         });
     }
 
-    /// Of each group the first poll that wants the message is served next; a group without one sleeps on.
+    /// Wakes each group that has a poll matching the new message, and moves the first such poll to the front. Other
+    /// groups are not woken.
     pub fn on_arrival(&mut self, arrival: &Arrival) {
         for topic_group in self.readers.get(&arrival.topic).into_iter().flatten() {
             let Some(Subscription { waiting, .. }) = self.subscriptions.get_mut(topic_group) else { continue };
@@ -210,7 +214,7 @@ impl Polls {
         }
     }
 
-    /// There may be something to get in `stored`, which may be a retry topic.
+    /// Wakes the polls that read `stored`, whose topic may be a retry topic.
     pub fn wake_reader_of(&mut self, stored: &TopicGroup) {
         self.wake(stored);
         if topic_name::is_retry(&stored.topic) {
@@ -218,7 +222,7 @@ impl Polls {
         }
     }
 
-    /// What is being read of `stored` is not given out.
+    /// Discards the result of any read of `stored` that is in progress, and wakes its polls.
     pub fn invalidate_read(&mut self, stored: &TopicGroup) {
         if let Some(subscription) = self
             .get_mut(&subscribed_topic_group(stored))
@@ -252,7 +256,7 @@ impl Polls {
     }
 }
 
-/// The topic that a group pops to get what is in `stored`.
+/// Returns the topic and group of the pops that read `stored`. A retry topic maps to its original topic.
 pub(super) fn subscribed_topic_group(stored: &TopicGroup) -> TopicGroup {
     match topic_name::is_retry(&stored.topic) {
         true => TopicGroup { topic: Source::popped_topic(&stored.topic, &stored.group).into(), ..stored.clone() },

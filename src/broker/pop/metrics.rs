@@ -1,17 +1,17 @@
-//! What the metrics say of POP at a broker.
+//! POP metrics of a broker.
 
 use super::PopState;
 use crate::broker::metrics::snapshot::PopMetrics;
 use crate::protocol::ids::Millis;
 
 impl PopState {
-    /// Polls that wait for messages.
+    /// Returns the number of polls that wait for messages.
     #[must_use]
     pub fn held_poll_count(&self) -> usize {
         self.service.as_ref().map_or(0, |service| service.polls.len())
     }
 
-    /// None where nobody pops.
+    /// Returns the POP metrics, or `None` if no group uses POP at this broker.
     #[must_use]
     pub fn metrics(&self, now: Millis) -> Option<PopMetrics> {
         let service = self.service.as_ref().filter(|service| !service.is_idle())?;

@@ -67,55 +67,56 @@ use service::PopService;
 /// POP at one broker.
 #[derive(Debug, Default)]
 pub struct PopState {
-    /// None while another broker serves the consumers.
+    /// The running POP service, or `None` while another broker serves the consumers.
     service: Option<Box<PopService>>,
-    /// Tenures so far.
+    /// The number of times that the POP service has started. It is also the id of the latest run.
     services_started: u64,
-    /// After a failed write the next one begins no sooner.
+    /// After a failed write, the earliest time at which the service restarts.
     paused_until: Option<Moment>,
-    /// Requests that wait until the log is read, oldest first.
+    /// Requests that wait until the revive topic is replayed, oldest first.
     deferred_requests: VecDeque<DeferredRequest>,
-    /// What operators have done since the last upkeep of a tenure.
+    /// Admin operations that the service has not applied yet.
     admin_changes: Vec<AdminChange>,
-    /// The responses to those operations, until the log has their effects.
+    /// Responses to admin operations, held until their effects are in the commit log.
     admin_responses: admin_responses::AdminResponses,
-    /// `consumerOrderInfo.json`, until a tenure has taken it over.
+    /// The content of `consumerOrderInfo.json`, until the service has imported it.
     order_file: Option<Vec<u8>>,
-    /// What slaves have handed over, by their addresses, for as long.
+    /// Records handed over by slaves, by slave address, until the service has applied them.
     handovers: BTreeMap<String, Vec<handover::HandoverRecord>>,
 }
 
 impl PopState {
-    /// Of a broker that starts with this `consumerOrderInfo.json`.
+    /// Creates the state of a starting broker from the content of its `consumerOrderInfo.json`, if any.
     #[must_use]
     pub fn new(order_file: Option<Vec<u8>>) -> PopState {
         PopState { order_file, ..PopState::default() }
     }
 
-    /// What that file is to hold when the broker stops; none where nobody has popped.
+    /// Returns the content to write to `consumerOrderInfo.json` at shutdown, or `None` if no group has popped.
     #[must_use]
     pub fn order_file(&self, now: Millis) -> Option<Vec<u8>> {
         self.leases().filter(|leases| !leases.cursors().is_empty()).map(|leases| order_info::write(leases, now))
     }
 
-    /// The messages in flight, where consumers are served.
+    /// Returns the in-flight messages, if this broker serves consumers and has replayed the revive topic.
     #[must_use]
     pub fn leases(&self) -> Option<&LeaseTable> {
         self.service.as_ref().filter(|service| service.is_loaded).map(|service| &service.leases)
     }
 
-    /// An operator has moved a group, maybe to where it was. Its messages in flight before `keep_before` stay in flight.
+    /// Notes that an operator has reset a group's offset, possibly to the same value. In-flight messages before
+    /// `keep_before` stay in flight.
     pub fn on_offset_reset(&mut self, topic: &Arc<str>, group: &Arc<str>, id: QueueId, keep_before: QueueOffset) {
         let topic_group = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
         self.queue_admin_change(AdminChange::Reset { queue: GroupQueue { topic_group, id }, keep_before });
     }
 
-    /// A topic was deleted.
+    /// Notes that a topic was deleted.
     pub fn on_topic_deleted(&mut self, topic: &Arc<str>) {
         self.queue_admin_change(AdminChange::TopicDeleted(Arc::clone(topic)));
     }
 
-    /// A group was deleted, with or without its offsets.
+    /// Notes that a group was deleted, with or without its offsets.
     pub fn on_group_deleted(&mut self, group: &Arc<str>, keeps_offsets: bool) {
         self.queue_admin_change(AdminChange::GroupDeleted { group: Arc::clone(group), keeps_offsets });
     }
@@ -126,12 +127,13 @@ impl PopState {
         self.admin_responses.is_expected(to)
     }
 
-    /// The offsets of some group are deleted or overwritten in this turn.
+    /// Notes that the offsets of some group are deleted or overwritten in this turn.
     pub fn on_offsets_replaced(&mut self) {
         self.queue_admin_change(AdminChange::OffsetsReplaced);
     }
 
-    /// The tenure may begin only with the next upkeep, which drops all notices if there is to be none.
+    /// Queues a change even if no service is running, because the next `run_maintenance` may start one. If this broker
+    /// does not serve consumers, that call drops the queued changes.
     fn queue_admin_change(&mut self, change: AdminChange) {
         self.admin_changes.push(change);
     }
@@ -145,7 +147,7 @@ struct DeferredRequest {
     deadline: Moment,
 }
 
-/// What an operator has done.
+/// An admin operation that affects POP consumers.
 #[derive(Debug)]
 enum AdminChange {
     Reset { queue: GroupQueue, keep_before: QueueOffset },
@@ -154,7 +156,7 @@ enum AdminChange {
     OffsetsReplaced,
 }
 
-/// What POP borrows of its broker.
+/// The parts of the broker that POP borrows for a call.
 struct Context<'a> {
     turn: &'a Turn,
     catalogue: &'a mut Catalogue,
@@ -164,20 +166,20 @@ struct Context<'a> {
     effects: &'a mut dyn Effects<PopEffect>,
 }
 
-/// How far the rest of the broker has come.
+/// The progress of the broker's flushing, replication and timers.
 #[derive(Clone, Copy, Debug)]
 struct BrokerProgress {
-    /// No crash and no change of leader takes the log before this.
+    /// The commit log before this offset survives any crash or failover.
     durable_end: PhysicalOffset,
-    /// Answers wait for nothing before this.
+    /// Responses whose records end at or before this offset do not have to wait.
     acknowledged_end: PhysicalOffset,
-    /// Whether any answer waits; the late ones do not any more.
+    /// Whether any response is waiting for durability. A response whose wait has timed out does not count.
     has_waiters: bool,
-    /// Timers that were due by then are in their topics.
+    /// All timer messages that were due by this time have been delivered to their topics.
     timers_fired_until: Millis,
 }
 
-/// What a scan has found.
+/// The result of a store scan that the POP service started.
 #[derive(Debug)]
 pub struct PopScanResult {
     service_id: u64,
@@ -196,12 +198,12 @@ impl PopScanResult {
 enum ScanOutput {
     ReviveRecords(revive_log_reader::ReviveBatch),
     Messages(reader::ReadResult),
-    /// Nothing was read for this group, because these peers have no room.
+    /// Nothing was read for this group, because these connections have no buffer space.
     Congested(TopicGroup, Vec<ConnectionId>),
     MessagesToCopy(Result<Vec<revive::MessageToCopy>, String>),
 }
 
-/// What an append was for.
+/// Identifies the run of the POP service that requested an append, and the append's purpose.
 #[derive(Debug)]
 pub struct PopAppendTag {
     service_id: u64,
@@ -210,16 +212,18 @@ pub struct PopAppendTag {
 
 #[derive(Debug)]
 enum AppendPurpose {
-    /// A record of the journal, for a queue of the revive topic or for a timer. The last one of a turn has the answers.
+    /// A journal record, for a queue of the revive topic or for a timer. The last record of a turn carries the turn's
+    /// responses.
     Record { queue: Option<QueueId>, responses: Vec<(RequestId, Command)> },
-    /// The copy of a message in its retry topic, between its announcement and the ack of its lease.
+    /// The copy of a message in its retry topic, written between its revive marker and the ack of its lease.
     RetryCopy { id: CheckpointId, lease: Lease, topic: Arc<str> },
-    /// The copy of a message whose file retention wants.
+    /// The copy of an in-flight message whose commit log file is about to be deleted by retention.
     KeptCopy { id: CheckpointId, lease: Lease },
 }
 
 impl PopAppendTag {
-    /// Whether it is stored also while the disk refuses sends: consumers go on then. A retry is given out from its place instead.
+    /// Returns whether the append is stored even while the disk is too full for sends, so that consumers can continue.
+    /// A retry copy is not: its message is redelivered from its own queue instead.
     #[must_use]
     pub fn is_essential(&self) -> bool {
         !matches!(self.purpose, AppendPurpose::RetryCopy { .. })

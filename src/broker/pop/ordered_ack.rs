@@ -1,8 +1,8 @@
-//! Acks of ordered pops, which take effect in the order of their queue (Java: `QueueLevelConsumerManager`).
+//! Acks of ordered pops, which take effect in queue order (Java: `QueueLevelConsumerManager`).
 //!
 //! The *head* is the first ordered message in flight. An ack of a later message is deferred: the message stays in
-//! flight, but no longer blocks the queue. When the head is acknowledged, the deferred acks behind it take effect. When
-//! the head is delivered again instead, they are void, and their messages come again after it.
+//! flight, but no longer blocks the queue. When the head is acknowledged, the deferred acks after it take effect. If
+//! the head is redelivered instead, they are discarded, and their messages are redelivered after it.
 
 use smallvec::smallvec;
 
@@ -37,7 +37,8 @@ impl PopService {
         else {
             return false;
         };
-        // A later checkpoint replaces the earlier one wherever the log is read, and when a slave hands it over.
+        // Use a later pop time, so that this checkpoint replaces the earlier one in a replay of the revive topic and in
+        // a slave's handover.
         let pop_time = cx.turn.time.wall.max(existing.key.pop_time.plus(1));
         let key = CheckpointKey {
             start: offset,

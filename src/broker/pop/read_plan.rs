@@ -1,4 +1,4 @@
-//! Which polls of a group are served next, from which queues, in which order.
+//! Read planning: chooses the polls of a group to serve next, the queues that they read, and the order of those queues.
 
 use std::sync::Arc;
 
@@ -18,25 +18,26 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::pop::BATCH_MAX;
 use crate::protocol::topic_name;
 
-/// Reads of one broker at a time.
+/// Maximum number of concurrent POP reads in one broker.
 const READS_MAX: usize = 32;
 
-/// Polls that one read serves.
+/// Maximum number of polls that one read serves.
 const POLLS_PER_READ_MAX: usize = 32;
 
-/// Nothing is read while answers with so many bytes wait for the log.
+/// No read starts while responses of this total size are waiting for durability.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 
-/// A poll that has waited for room so long after its time gets no messages: its client has probably given up.
+/// A poll that was delayed by a congested connection gets no messages this long after its deadline, because its client
+/// has probably timed out.
 const CONGESTED_OVERTIME_MILLIS: i64 = 2_000;
 
 /// A group gets no new messages of a queue while more than these are in flight.
 const IN_FLIGHT_MAX: usize = 100_000;
 
-/// Has no divisor in common with 100, so that turns times this go through all percents, well mixed.
+/// Coprime with 100, so that the pop count times this step visits every percentage in a well-mixed order.
 const PERCENT_STEP: usize = 61;
 
-/// Whether a group has as many messages of a queue in flight as it may.
+/// Returns whether a group has exceeded its limit of in-flight messages in a queue.
 pub(super) fn is_saturated(cursor: &Cursor, options: &config::Pop) -> bool {
     cursor.in_flight() > if options.limits_in_flight { options.in_flight_threshold } else { IN_FLIGHT_MAX }
 }
@@ -51,7 +52,7 @@ impl PopService {
         while self.may_read()
             && let Some(topic_group) = self.polls.next_woken()
         {
-            // The end of a read wakes its group again.
+            // A group with a read in progress is skipped. It is woken again when the read ends.
             if self.polls.get(&topic_group).is_some_and(|subscription| subscription.read_state == ReadState::Idle) {
                 self.serve(&topic_group, cx);
             }
@@ -71,7 +72,7 @@ impl PopService {
         let mut read = ReadMessages::new(self.id, topic_group.clone());
         if !self.plan_resent_poll(&mut read) {
             read.backlogs = self.backlogs(topic_group, &topic, &mut read.new_queues, cx);
-            // No poll is told that there is nothing before the group has a cursor in every queue.
+            // No poll gets an empty response until the group has a cursor in every queue.
             if read.new_queues.is_empty() {
                 self.plan_polls(&mut read, priority_percent(&topic, &group), cx);
             }
@@ -83,7 +84,8 @@ impl PopService {
         }
     }
 
-    /// A poll whose attempt has got messages before gets those, and has the read to itself.
+    /// Plans the read for a repeated pop, which gets the messages already delivered under its attempt id and is the
+    /// only poll in the read. Returns whether there is such a pop.
     fn plan_resent_poll(&mut self, read: &mut ReadMessages) -> bool {
         let Some(subscription) = self.polls.get_mut(&read.topic_group) else { return false };
         for WaitingPoll { poll, may_be_resent, .. } in
@@ -121,8 +123,8 @@ impl PopService {
         false
     }
 
-    /// The queues that have something for the group: those of the topic by their ids, then those of its retry topics.
-    /// Queues in which the group's first offset has to be read from disk are added to `new_queues` instead.
+    /// Returns the queues that have messages for the group: those of the topic in id order, then those of its retry
+    /// topics. Queues in which the group's initial offset has to be read from disk are added to `new_queues` instead.
     fn backlogs(
         &mut self,
         topic_group: &TopicGroup,
@@ -138,7 +140,7 @@ impl PopService {
         let retries = retries.into_iter().flatten().filter(|_| !topic_name::is_retry(&topic_group.topic));
         let mut backlogs: Vec<QueueBacklog> = Vec::new();
         for name in [Arc::clone(&topic_group.topic)].into_iter().chain(retries) {
-            // A crash may leave a retry topic in the log and not in the table.
+            // After a crash, a retry topic may exist in the commit log but not in the topic table.
             let default_queue_count = if options.separate_retry_queues { topic.write_queue_nums } else { 1 };
             let queues =
                 cx.catalogue.topics.get(&name).map_or(default_queue_count, |(_, config)| config.read_queue_nums);
@@ -150,7 +152,7 @@ impl PopService {
                 queue.id = QueueId(id);
                 backlogs.extend(self.backlog(topic_group, &queue, new_queues, cx));
             }
-            // Messages in flight come again although their queue was removed meanwhile.
+            // In-flight messages are redelivered even if their queue has since been removed.
             let removed = self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queues);
             backlogs.extend(removed.filter_map(|(other, cursor)| self.backlog_until(topic_group, other, cursor.next)));
         }
@@ -185,7 +187,7 @@ impl PopService {
                 new_queues.push(NewQueue { queue: queue.clone(), range });
                 return None;
             }
-            // Who only looks does not decide where the group begins.
+            // A notification or peek creates no cursor, so it does not fix the group's initial offset.
             let from = cx.offsets.committed(&queue.topic_group, queue.id).unwrap_or_default().max(range.min);
             return (from < range.max).then(|| QueueBacklog::new(queue.clone(), is_retry, from..range.max));
         };
@@ -193,11 +195,13 @@ impl PopService {
         self.backlog_until(topic_group, queue, end)
     }
 
-    /// The messages in flight that are due again, and the new ones before `end`.
+    /// Returns a queue's backlog: the in-flight messages that are due for redelivery, and the unread messages before
+    /// `end`.
     fn backlog_until(&self, topic_group: &TopicGroup, queue: &GroupQueue, end: QueueOffset) -> Option<QueueBacklog> {
         let (cursor, is_retry) = (self.leases.cursor(queue)?, queue.topic_group.topic != topic_group.topic);
         let visible = cursor.visible().take(BATCH_MAX).filter_map(|offset| self.leases.find(queue, offset));
-        // An acknowledged message comes again only with the earlier one that it waits for, and then no new one follows.
+        // A message with a deferred ack is redelivered only together with the earlier message that it waits for. Such a
+        // batch includes no new messages.
         let mut has_deferred_ack = false;
         let redeliveries: Vec<_> = visible
             .filter(|(_, checkpoint, _)| !(checkpoint.is_ack_deferred && cursor.is_blocked()))
@@ -212,7 +216,8 @@ impl PopService {
         })
     }
 
-    /// Gives routes to as many polls as there are messages for, and answers those whose time is over and for which there is nothing.
+    /// Assigns queues to as many polls as there are messages for, and sends empty responses to overdue polls that have
+    /// no messages.
     fn plan_polls(&mut self, read: &mut ReadMessages, priority_percent: usize, cx: &mut Context<'_>) {
         let Some(subscription) = self.polls.get_mut(&read.topic_group) else { return };
         let shared_backlogs = read.backlogs.len();
@@ -231,14 +236,14 @@ impl PopService {
             let mut backlog_indexes: Vec<usize> =
                 (0..shared_backlogs).filter(|backlog_index| read.backlogs[*backlog_index].can_serve(poll)).collect();
             if let Some(skipped_groups) = poll.recipient().and_then(|connection| self.congested.get_mut(&connection)) {
-                // Like a pull, it waits for room as long as there are messages for it.
+                // Like a pull, the poll waits for buffer space as long as there are messages for it.
                 skipped_groups.insert(read.topic_group.clone());
                 *was_congested = true;
                 timed_out.extend((is_overdue && backlog_indexes.is_empty()).then_some(poll.to));
                 continue;
             }
             if poll.kind != PollKind::Pop {
-                // It leaves the messages to the others, so it reads supplies of its own.
+                // A notification or peek consumes nothing, so it reads from its own copies of the backlogs.
                 let own_backlogs: Vec<_> = backlog_indexes
                     .iter()
                     .filter_map(|backlog_index| read.backlogs[*backlog_index].remaining_after(scanned_to))
@@ -263,7 +268,7 @@ impl PopService {
     }
 }
 
-/// The share of a group's pops that go by priority.
+/// Returns the percentage of a group's pops that read the queues in priority order.
 fn priority_percent(topic: &TopicConfig, group: &SubscriptionGroupConfig) -> usize {
     if topic.attributes.get("message.type").is_none_or(|kind| kind != "PRIORITY") {
         return 0;
@@ -271,9 +276,9 @@ fn priority_percent(topic: &TopicConfig, group: &SubscriptionGroupConfig) -> usi
     group.attributes.get("priority.factor").and_then(|factor| factor.parse().ok()).unwrap_or(100)
 }
 
-/// The order in which one pop reads its queues. Where Java draws lots, pops take turns.
+/// The order in which one pop reads its queues. Java chooses at random; here the order rotates with the pop count.
 struct QueueOrder {
-    /// So many queues are put last.
+    /// The number of queues that are moved from the front to the back.
     rotation: usize,
     is_descending: bool,
     retries_first: bool,
@@ -286,9 +291,10 @@ impl QueueOrder {
             let retries_first = percent < options.priority_retries_first_percent;
             return QueueOrder { rotation: 0, is_descending: options.priority_ascends, retries_first };
         }
-        // Each hundred is shifted by one, or the pops that retries take would always be the turns of the same queues.
+        // Shift by one every 100 pops. Otherwise the pops that read retries first would always displace the same
+        // queues.
         let rotation = pop_count.wrapping_add(pop_count / 100);
-        // Retries are older than what is new in the topic.
+        // Ordered pops read retries first, because retries are older than the topic's unread messages.
         QueueOrder {
             rotation,
             is_descending: false,

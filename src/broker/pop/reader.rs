@@ -1,4 +1,5 @@
-//! One read for the polls of a group, beside the turn: each goes along its route and takes what those before it have left.
+//! The store read that serves the polls of a group, run outside the turn. Each poll reads its planned queues in order
+//! and takes the messages that earlier polls have left.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,27 +23,27 @@ use crate::protocol::topic_name;
 use crate::remoting::ConnectionId;
 use crate::store::{self, ReadError, ReadMode, ReadRequest, ScanLimit, View};
 
-/// An answer takes no more messages once it has so many bytes.
+/// A response takes no more messages once it has reached this size.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// A read ends when it has read so many bytes, wanted or not.
+/// A read ends once it has read this many bytes, including those of filtered-out messages.
 const READ_BYTES_MAX: usize = 2 << 20;
 
-/// Or when it has passed so many messages.
+/// A read also ends once it has scanned this many messages.
 const SCANNED_MESSAGES_MAX: i64 = 16_384;
 
-/// What one queue has for a group.
+/// The messages of one queue that are available to a group.
 #[derive(Clone, Debug)]
 pub(super) struct QueueBacklog {
     pub queue: GroupQueue,
     pub is_retry: bool,
-    /// Messages in flight that are given out again, before any others.
+    /// In-flight messages to redeliver, ahead of any unread ones.
     pub redeliveries: Vec<(CheckpointId, Lease)>,
-    /// Those that the group has not seen.
+    /// The offsets of the messages that the group has not read yet.
     pub unread: Range<QueueOffset>,
-    /// Not for ordered pops.
+    /// Whether ordered pops must skip this queue.
     pub is_blocked: bool,
-    /// Set for a retry topic of the group.
+    /// For a retry topic of the group, the filter that rejects discarded retries and those of other groups.
     pub retry_filter: Option<Arc<RetryFilter>>,
 }
 
@@ -63,56 +64,56 @@ impl QueueBacklog {
         self.len() > 0 && poll.reads_queue(self.queue.id, self.is_retry) && !(poll.is_ordered && self.is_blocked)
     }
 
-    /// What is left of it behind what a poll has passed.
+    /// Returns the part of the backlog that a poll has not scanned yet, or `None` if that is empty.
     pub fn remaining_after(&self, scanned_to: &BTreeMap<GroupQueue, QueueOffset>) -> Option<QueueBacklog> {
         let start = self.unread.start.max(scanned_to.get(&self.queue).copied().unwrap_or_default());
         Some(QueueBacklog { unread: start..self.unread.end, ..self.clone() }).filter(|backlog| backlog.len() > 0)
     }
 }
 
-/// The supplies that a poll takes from.
+/// The backlogs that one poll reads, in order.
 #[derive(Debug)]
 pub(super) struct PollPlan {
     pub poll: Arc<Poll>,
     pub backlog_indexes: Vec<usize>,
-    /// It gets what its attempt has got before.
+    /// Whether the poll is a repeated pop, which gets the messages already delivered under its attempt id.
     pub is_resent: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct PoppedMessage {
     pub lease: Lease,
-    /// The checkpoint that had it when the read began.
+    /// The checkpoint that held the message when the read began.
     pub previous_checkpoint: Option<CheckpointId>,
     pub record: Bytes,
 }
 
-/// What a poll has taken of one queue.
+/// The messages that a poll has taken from one queue.
 #[derive(Debug)]
 pub(super) struct QueueBatch {
     pub queue: GroupQueue,
     pub messages: Vec<PoppedMessage>,
-    /// Fresh messages that it has taken or passed over.
+    /// The offsets of the previously unread messages that the poll has taken or skipped.
     pub scanned: Range<QueueOffset>,
-    /// Messages in flight that the store has no more, or that a reset has discarded.
+    /// In-flight messages that the store no longer has, or that a reset has discarded.
     pub lost: Vec<QueueOffset>,
 }
 
-/// What a poll has taken.
+/// The messages that a poll has taken from all of its queues.
 #[derive(Debug)]
 pub(super) struct PollBatch {
     pub poll: Arc<Poll>,
     pub is_resent: bool,
     pub queue_batches: Vec<QueueBatch>,
-    /// Messages that it has left.
+    /// The number of messages left in the poll's queues.
     pub remaining_messages: usize,
 }
 
-/// What a read has brought.
+/// The result of one read.
 #[derive(Debug)]
 pub(super) struct ReadResult {
     pub topic_group: TopicGroup,
-    /// Where the group begins in its new queues.
+    /// The group's initial offsets in the queues that it pops for the first time.
     pub initial_offsets: Vec<(GroupQueue, QueueOffset)>,
     pub batches: Result<Vec<PollBatch>, String>,
 }
@@ -211,7 +212,8 @@ impl Scan for ReadMessages {
         all
     }
 
-    /// The read is shared by a group, so it must not wait for one of its members.
+    /// Reports congested connections instead of waiting for them. The read serves a whole group, so one slow member
+    /// must not delay it.
     fn postponed_event(&self, congested: Vec<ConnectionId>) -> Option<Event> {
         Some(Event::Pop(PopScanResult {
             service_id: self.service_id,
@@ -226,7 +228,7 @@ struct Reader<'a> {
     budget: FilterBudget,
     bytes: usize,
     scanned_messages: i64,
-    /// Messages that the present poll may still take.
+    /// The number of messages that the current poll may still take.
     messages_left: usize,
     response_bytes: usize,
 }
@@ -269,7 +271,7 @@ impl Reader<'_> {
         Ok(QueueBatch { queue: backlog.queue.clone(), messages, scanned: start..backlog.unread.start, lost })
     }
 
-    /// Returns where to go on.
+    /// Adds matching unread messages to `messages` and returns the offset at which to continue.
     fn take_unread(
         &mut self,
         backlog: &QueueBacklog,
@@ -292,7 +294,7 @@ impl Reader<'_> {
             if !backlog.accepts(&stored) {
                 continue;
             }
-            // After a reset a message may be both in flight and fresh.
+            // After an offset reset, a message may be both in flight and unread.
             let is_taken = messages.iter().any(|message| message.lease.offset == stored.queue_offset);
             let next_offset = stored.queue_offset + 1;
             if !is_taken && poll.filter.as_ref().map_or(Ok(true), |filter| self.budget.matches(filter, &stored))? {
@@ -315,7 +317,7 @@ impl Reader<'_> {
     }
 }
 
-/// The record of a message in flight; none when it has expired or is damaged.
+/// Reads the record of an in-flight message. Returns `None` if it has expired or is corrupt.
 pub(super) fn read_leased(
     view: &View,
     queue: &GroupQueue,
@@ -327,7 +329,7 @@ pub(super) fn read_leased(
         Ok(run.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
     };
     match (read(&queue.topic_group.topic, queue.id, lease.offset)?, lease.kept_offset) {
-        // Written, and not dispatched yet.
+        // The copy is in the commit log but has not been dispatched to its consume queue yet.
         (None, Some(copy)) if copy >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => {
             Err(ReadError::WouldBlock)
         }

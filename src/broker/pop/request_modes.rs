@@ -1,13 +1,14 @@
-//! Which groups pop which topics instead of pulling them (Java: `MessageRequestModeManager`, `messageRequestMode.json`).
+//! Request modes, which say whether a group pops or pulls a topic (Java: `MessageRequestModeManager`,
+//! `messageRequestMode.json`).
 
 use crate::broker::engine::change_counter::ChangeCounter;
 use crate::protocol::body::assignment::{MessageRequestModeTable, SetMessageRequestMode};
 use crate::protocol::json;
 
-/// Pairs of topic and group with a mode of their own.
+/// Maximum number of topic and group pairs with a configured mode.
 pub const MODES_MAX: usize = 100_000;
 
-/// What operators have set.
+/// The request modes that operators have configured.
 #[derive(Debug, Default)]
 pub struct RequestModes {
     table: MessageRequestModeTable,
@@ -15,28 +16,28 @@ pub struct RequestModes {
 }
 
 impl RequestModes {
-    /// Reads the file, if there is one.
+    /// Parses the content of `messageRequestMode.json`, if the file exists.
     ///
     /// # Errors
-    /// When it is not such JSON.
+    /// If the content is not JSON of the expected form.
     pub fn load(content: Option<&[u8]>) -> Result<RequestModes, json::JsonError> {
         let table = content.map(json::from_java).transpose()?.unwrap_or_default();
         Ok(RequestModes { table, changes: ChangeCounter::default() })
     }
 
-    /// All of them.
+    /// Returns all configured modes.
     #[must_use]
     pub fn table(&self) -> &MessageRequestModeTable {
         &self.table
     }
 
-    /// That of a group for a topic.
+    /// Returns the mode configured for a topic and group.
     #[must_use]
     pub fn get(&self, topic: &str, group: &str) -> Option<&SetMessageRequestMode> {
         self.table.message_request_mode_map.get(topic)?.get(group)
     }
 
-    /// Sets one; `false` when there is no room for it.
+    /// Sets a mode. Returns `false` if the table is full.
     pub fn set(&mut self, mode: SetMessageRequestMode) -> bool {
         let mode_count: usize = self.table.message_request_mode_map.values().map(|groups| groups.len()).sum();
         if mode_count >= MODES_MAX && self.get(&mode.topic, &mode.consumer_group).is_none() {
@@ -51,7 +52,8 @@ impl RequestModes {
         true
     }
 
-    /// Takes the table of the master over. Modes are never deleted, so an empty one is of a master that has lost its own.
+    /// Replaces the table with the master's. An empty table is ignored: modes are never deleted, so the master must
+    /// have lost its own.
     pub fn adopt(&mut self, master: MessageRequestModeTable) {
         if !master.message_request_mode_map.is_empty() && master != self.table {
             self.table = master;
@@ -65,7 +67,7 @@ impl RequestModes {
         self.changes.is_dirty()
     }
 
-    /// The file's content, which is about to be written.
+    /// Marks the start of a save and returns the content to write.
     pub fn begin_save(&mut self) -> Vec<u8> {
         self.changes.begin_save();
         json::to_java(&self.table)

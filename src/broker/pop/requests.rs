@@ -1,4 +1,5 @@
-//! POP_MESSAGE (200050), PEEK_MESSAGE (200052), NOTIFICATION (200054), POLLING_INFO (200055): checks, and answers without messages.
+//! Request validation and empty responses for POP_MESSAGE (200050), PEEK_MESSAGE (200052), NOTIFICATION (200054) and
+//! POLLING_INFO (200055).
 
 use std::sync::Arc;
 
@@ -28,19 +29,22 @@ use crate::protocol::sys_flag::perm;
 /// A poll is not held longer than this, whatever the client asks for.
 const HOLD_MILLIS_MAX: i64 = 120_000;
 
-/// Polls that one connection may have. Nothing is read of one with `remoting::Limits::inflight_per_connection` requests, and so no ack.
+/// Maximum number of polls per connection. The broker stops reading from a connection that has
+/// `remoting::Limits::inflight_per_connection` open requests, which would also block its acks.
 const CONNECTION_POLLS_MAX: usize = 15_000;
 
-/// A pop that comes so long after its time is over gets nothing: its client has probably given up (Java: `isTimeoutTooMuch`).
+/// A pop that arrives more than this after its poll time gets no messages, because its client has probably timed out
+/// (Java: `isTimeoutTooMuch`).
 const LATE_TOLERANCE_MILLIS: i64 = 500;
 
-/// The log warns of such polls at most once in this time.
+/// Minimum interval between warnings about late polls.
 const LATE_WARNING_INTERVAL_MILLIS: i64 = 60_000;
 
-/// Bytes of an `attemptId`, which clients make of a UUID.
+/// Maximum length of an `attemptId`. Clients use a UUID.
 const ATTEMPT_BYTES_MAX: usize = 128;
 
-/// While a broker has so many checkpoints, a group with more than [`INVISIBLE_ALLOWANCE`] messages of a topic hidden is refused; at twice as many all are.
+/// Once a broker has this many checkpoints, it rejects the polls of groups with more than [`INVISIBLE_ALLOWANCE`]
+/// invisible messages in the topic. At twice this number it rejects all polls.
 const CHECKPOINTS_MAX: usize = 1_000_000;
 const INVISIBLE_ALLOWANCE: usize = 1_024;
 
@@ -97,9 +101,9 @@ impl PopService {
             is_over_limit: is_full && remaining_millis > 0,
         };
         if let Some(late_millis) = poll.late_millis.filter(|_| cx.turn.time.steady >= self.next_late_warning) {
-            // Java's client does not show the remark of the response.
+            // Log a warning, because the Java client does not show the remark of the response.
             self.next_late_warning = cx.turn.time.steady.plus(LATE_WARNING_INTERVAL_MILLIS);
-            tracing::warn!(broker = %cx.turn.identity, client = %client.remote, of = %topic_group, late_millis,
+            tracing::warn!(broker = %cx.turn.identity, client = %client.remote, topic_group = %topic_group, late_millis,
                 "a poll arrived after its poll time, so it is not held and a pop gets no messages; check whether the \
                  client's clock is behind");
         }
@@ -108,7 +112,8 @@ impl PopService {
             return Ok(());
         }
         if poll.attempt_id.is_some() {
-            // Nobody waits for the answer of a request that was repeated.
+            // This request repeats any earlier one with the same attempt id, whose response the client no longer
+            // awaits.
             let superseded = self.polls.take(&topic_group, &|other| {
                 other.attempt_id == poll.attempt_id && (other.kind, other.queue) == (kind, queue)
             });
@@ -132,8 +137,10 @@ impl PopService {
         if checkpoints >= 2 * CHECKPOINTS_MAX
             || checkpoints >= CHECKPOINTS_MAX && self.leases.invisible_count(topic_group) > INVISIBLE_ALLOWANCE
         {
-            let reason =
-                format!("{CHECKPOINTS_MAX} pops are not acknowledged; rocketmq_consumer_inflight_messages shows whose");
+            let reason = format!(
+                "{CHECKPOINTS_MAX} pops are not acknowledged; the metric rocketmq_consumer_inflight_messages shows \
+                 the groups that hold them"
+            );
             return Err(Error::Busy { reason });
         }
         Ok(())
@@ -151,7 +158,7 @@ impl PopService {
     }
 }
 
-/// A notification and a peek are pops that take nothing.
+/// Decodes a pop, notification or peek as a pop request. The last two are pops that consume nothing.
 fn decode_as_pop(command: &Command) -> Result<(PollKind, PopRequest<'_>), Error> {
     Ok(match command.code {
         request::NOTIFICATION => {
@@ -182,7 +189,7 @@ fn decode_as_pop(command: &Command) -> Result<(PollKind, PopRequest<'_>), Error>
     })
 }
 
-/// Whether a group may read a topic: their interned names and their settings.
+/// Checks that a group may read a topic, and returns their interned names and their configurations.
 pub(super) fn check_readable(
     topic: &str,
     group: &str,
@@ -218,7 +225,7 @@ fn parse_filters(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFi
     Ok((codes.map_or(TagFilter::All, TagFilter::codes), None))
 }
 
-/// What every answer to a pop says.
+/// Returns the header fields that every pop response carries.
 pub(super) fn pop_header(poll: &Poll, pop_time: Millis) -> PopResponse<'static> {
     let revive_qid = if poll.is_ordered { ORDERED_REVIVE_QUEUE } else { NATIVE_REVIVE_QUEUE };
     PopResponse { pop_time, invisible_time: poll.invisible_time, revive_qid, ..PopResponse::default() }
@@ -230,7 +237,7 @@ pub(super) fn notification_response(has_msg: bool, polling_full: bool) -> Comman
     response
 }
 
-/// Answers a poll that gets no messages.
+/// Builds the response to a poll that gets no messages.
 pub(super) fn empty_response(poll: &Poll, turn: &Turn) -> PopEffect {
     let late_remark = poll.late_millis.map(|millis| {
         format!(

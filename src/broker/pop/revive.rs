@@ -1,5 +1,6 @@
-//! Messages in flight are copied: to their group's retry topic when their time is over (Java: `PopReviveService`), and to the topic of kept
-//! messages when retention wants their file before that.
+//! Copying of in-flight messages. A message is copied to its group's retry topic when its invisible time ends (Java:
+//! `PopReviveService`). If retention is about to delete its file before then, it is copied to the topic of kept
+//! messages.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,14 +29,14 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{sys_flag, topic_name};
 use crate::store::{Appended, NewMessage, ReadError, ReadMode, View};
 
-/// Checkpoints whose time one turn ends at most.
+/// Maximum number of checkpoints that expire in one turn.
 const EXPIRIES_MAX: usize = 1_024;
 
-/// Messages that one turn copies at most, and their bytes.
+/// Limits on the number and the total size of the messages copied in one turn.
 const COPIES_MAX: usize = 256;
 const COPIED_BYTES_MAX: usize = 1 << 20;
 
-/// A checkpoint whose acks may still be in timers is looked at so often.
+/// The interval for rechecking a checkpoint whose acks may still be in timers.
 const RECHECK_MILLIS: i64 = 200;
 
 /// A message to be copied.
@@ -52,11 +53,12 @@ pub(super) struct ReviveState {
     is_reading: bool,
     not_before: Moment,
     to_copy: Vec<MessageToCopy>,
-    /// The table has all acks whose timers were due by then.
+    /// The lease table reflects all acks whose timers were due by this time.
     pub acks_complete_until: Millis,
-    /// And those due by this time, once the revive topic is read up to these ends.
+    /// The next value of `acks_complete_until`, which applies once the revive topic is read up to the given positions.
     barrier: Option<(Millis, Vec<RevivePosition>)>,
-    /// Checkpoints with messages that retention wants, and when they are looked for next.
+    /// Checkpoints with messages in files that retention is about to delete. `next_search` is the time of the next
+    /// search for them.
     near_retention: VecDeque<CheckpointId>,
     next_search: Moment,
 }
@@ -67,7 +69,7 @@ impl ReviveState {
         match to_copy {
             Ok(to_copy) => self.to_copy = to_copy,
             Err(reason) => {
-                tracing::warn!(broker = %turn.identity, reason, "popped messages not read, will be tried again");
+                tracing::warn!(broker = %turn.identity, reason, "cannot read in-flight POP messages to copy them; will retry");
                 self.not_before = turn.time.steady.plus(RETRY_MILLIS);
             }
         }
@@ -80,13 +82,13 @@ impl ReviveState {
 }
 
 impl PopService {
-    /// Ends the invisible times that are over.
+    /// Expires the checkpoints whose invisible time has ended.
     pub fn expire(&mut self, progress: BrokerProgress, cx: &Context<'_>) {
         let now = cx.turn.time.steady;
         for _ in 0..EXPIRIES_MAX {
             let Some((_, id)) = self.leases.next_to_expire().filter(|(until, _)| *until <= now) else { break };
             let Some(Checkpoint { acks_due_by: acks_until, key, .. }) = self.leases.get(id) else { break };
-            // That time has come by the steady clock; the wall clock may have been set back.
+            // The deadline has passed on the monotonic clock, but the wall clock may have been set back.
             let acks_until = acks_until.map(|until| until.min(cx.turn.time.wall));
             let stays_in_queue = key.is_ordered || !self.can_write;
             if self.can_write && acks_until.is_some_and(|until| !self.has_all_acks_until(until, progress)) {
@@ -99,7 +101,7 @@ impl PopService {
         }
     }
 
-    /// Whether the table has all acks whose timers were due by then.
+    /// Returns whether the lease table reflects all acks whose timers were due by `until`.
     pub fn has_all_acks_until(&mut self, until: Millis, progress: BrokerProgress) -> bool {
         let ReviveState { acks_complete_until, barrier, .. } = &mut self.revive_state;
         if barrier.is_none() && *acks_complete_until < until && until <= progress.timers_fired_until {
@@ -112,7 +114,7 @@ impl PopService {
         until <= *acks_complete_until
     }
 
-    /// The next pop gets the messages from where they are.
+    /// Makes a checkpoint's messages available to the next pop from their own queue.
     fn make_visible(&mut self, id: CheckpointId) {
         self.leases.update(id, |checkpoint| {
             checkpoint.phase = Phase::Visible;
@@ -120,7 +122,7 @@ impl PopService {
         });
     }
 
-    /// Appends the copies of what was read, or has the next messages read.
+    /// Appends the copies of the messages that were read, or starts reading the next messages to copy.
     pub fn revive(&mut self, cx: &mut Context<'_>) {
         if !self.revive_state.to_copy.is_empty() {
             return std::mem::take(&mut self.revive_state.to_copy)
@@ -158,7 +160,7 @@ impl PopService {
         }
     }
 
-    /// Keeps the list of endangered checkpoints up; returns before which place retention wants the log.
+    /// Updates `near_retention`, and returns the commit log offset before which retention is about to delete files.
     fn find_near_retention(&mut self, turn: &Turn) -> PhysicalOffset {
         let expiring_before = turn.view.expiring_before().unwrap_or_default();
         let is_near_retention = |id: &CheckpointId| {
@@ -174,11 +176,12 @@ impl PopService {
     }
 
     fn copy(&mut self, MessageToCopy { id, queue, lease, record }: MessageToCopy, cx: &mut Context<'_>) {
-        // It may have been acknowledged or extended while it was read.
+        // The message may have been acknowledged, or its invisible time changed, during the read.
         let Some(checkpoint) = self.leases.get(id).filter(|existing| existing.lease(lease.offset).is_some()) else {
             return;
         };
-        // A reset of some queues does not know which retries in flight come from them. A copy would count as a new retry.
+        // A reset of only some queues cannot determine which in-flight retries came from them. Apply the discard filter
+        // here, because a copy would pass it as a new retry.
         let filter = retry::retry_filter_for(cx.catalogue, cx.offsets, &queue.topic_group);
         let stored = record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
         if filter.zip(stored).is_some_and(|(filter, stored)| !filter.accepts(&stored)) {
@@ -212,7 +215,8 @@ impl PopService {
         cx.effects.push(self.append(records, AppendPurpose::RetryCopy { id, lease, topic }));
     }
 
-    /// The copy of a message is in the retry topic `topic`; or it is not, and the message comes again from its place.
+    /// Handles the result of copying a message to the retry topic `topic`. If the append failed, the message is
+    /// redelivered from its own queue.
     pub fn on_retry_appended(
         &mut self,
         id: CheckpointId,
@@ -232,7 +236,7 @@ impl PopService {
         self.polls.wake_reader_of(&queue.topic_group);
     }
 
-    /// The copy of a message is in the topic of kept ones, or not.
+    /// Handles the result of copying a message to the topic of kept messages. A failed copy is retried later.
     pub fn on_kept_copy_appended(
         &mut self,
         id: CheckpointId,
@@ -244,7 +248,7 @@ impl PopService {
         let appended = match result {
             Ok(appended) => appended,
             Err(error) => {
-                tracing::warn!(broker = %cx.turn.identity, of = %queue.topic_group, %error, "popped message not copied forward yet");
+                tracing::warn!(broker = %cx.turn.identity, topic_group = %queue.topic_group, %error, "cannot copy an in-flight POP message out of an expiring commit log file; will retry");
                 self.revive_state.not_before = cx.turn.time.steady.plus(RETRY_MILLIS);
                 return;
             }
@@ -259,11 +263,11 @@ impl PopService {
     }
 }
 
-/// A message as one of the topic of kept ones, and its properties apart.
+/// Converts a record into a message for the topic of kept messages. The properties are returned separately for editing.
 fn to_kept_message(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> {
     let stored = RecordView::parse(record, BodyCrc::Trust).ok()?;
     let mut properties_text = stored.properties_text().into_owned();
-    // The copy ends no transaction, and is in no light queue.
+    // The copy must not end a transaction or be dispatched to a light message queue (LMQ).
     properties::remove(&mut properties_text, key::INNER_MULTI_DISPATCH);
     properties::remove(&mut properties_text, key::INNER_MULTI_QUEUE_OFFSET);
     let copy = NewMessage {
@@ -277,8 +281,9 @@ fn to_kept_message(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> 
     Some((copy, properties_text))
 }
 
-/// Where messages of a queue come again; the topic is made when it is missing. None when it cannot be, for example because its name would be
-/// too long: the messages then come again from their own queue.
+/// Returns the retry topic and queue for the messages of a queue, creating the topic if it is missing. Returns `None`
+/// if that is impossible, for example because the name would be too long. The messages are then redelivered from their
+/// own queue.
 fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>) -> Option<(Arc<str>, QueueId)> {
     let (options, now) = (&cx.turn.config.pop, cx.turn.time.wall);
     let source = match topic_name::is_retry(&topic_group.topic) {
@@ -301,7 +306,7 @@ fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>
             .put(now, TopicConfig { read_queue_nums: queues, write_queue_nums: queues, ..(*config).clone() });
     }
     let id = if id.0 < queues { *id } else { QueueId(0) };
-    // So that its lag is told before the group pops again.
+    // Commit an initial offset, so that the retry topic's lag is reported even before the group pops again.
     if is_new {
         cx.offsets.commit(now, &name, &topic_group.group, QueueId(0), QueueOffset(0));
     }

@@ -1,4 +1,5 @@
-//! Reading the revive topic: all that is still needed when a tenure begins, later what timers bring.
+//! Reader of the revive topic. It replays all records that are still needed when the POP service starts, and afterwards
+//! the records that timers deliver.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,32 +20,34 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::store::{Arrival, ReadError, ReadMode, ScanLimit, View};
 
-/// New checkpoints all go to one queue, so they have one order. Java uses `reviveQueueNum` of them.
+/// The revive queue for all new checkpoints. A single queue gives them a total order. Java uses `reviveQueueNum`
+/// queues.
 pub(super) const NATIVE_REVIVE_QUEUE: QueueId = QueueId(0);
 
-/// So many queues are looked for.
+/// The number of revive queue ids that are checked for records.
 pub(super) const REVIVE_QUEUES_MAX: i32 = 256;
 
 const BATCH_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 1 << 20 };
 
 #[derive(Clone, Copy, Debug, Default)]
 struct QueueProgress {
-    /// The table has all records before this.
+    /// The lease table reflects all records before this offset.
     next: QueueOffset,
     end: QueueOffset,
 }
 
-/// How far the revive topic is read.
+/// The read progress in the revive topic.
 #[derive(Debug)]
 pub(super) struct ReviveLog {
-    /// The topic, and the group whose offsets name the last record of each queue that is not needed.
+    /// The revive topic and its consumer group. The group's offset in each queue is that of the last record that is no
+    /// longer needed.
     topic_group: TopicGroup,
     queues: BTreeMap<QueueId, QueueProgress>,
-    /// Nothing is read until the log that the tenure began with is dispatched up to this end.
+    /// The end of the commit log when the service started. Reading begins once the log is dispatched up to this offset.
     awaited_dispatch: Option<PhysicalOffset>,
     is_reading: bool,
     not_before: Moment,
-    /// Less of it may be needed than its offsets say.
+    /// Whether the committed offsets of the revive topic may be able to advance.
     pub needs_commit: bool,
 }
 
@@ -54,7 +57,8 @@ impl ReviveLog {
         ReviveLog {
             topic_group: TopicGroup { topic, group: topic_name::REVIVE_GROUP.into() },
             queues: BTreeMap::new(),
-            // The log of a slave may end within a record.
+            // The commit log of a slave may end in the middle of a record, so a slave waits only for what is already
+            // dispatched.
             awaited_dispatch: Some(if turn.is_slave() { turn.view.dispatched() } else { turn.view.log_range().1 }),
             is_reading: false,
             not_before: Moment(0),
@@ -66,7 +70,7 @@ impl ReviveLog {
         &self.topic_group.topic
     }
 
-    /// A record that is appended now stands here or later.
+    /// Returns a lower bound of the offset of a record that is appended to `queue` now.
     pub fn next_offset(&self, queue: QueueId) -> QueueOffset {
         self.queues.get(&queue).map(|progress| progress.next).unwrap_or_default()
     }
@@ -77,7 +81,7 @@ impl ReviveLog {
         }
     }
 
-    /// What the tenure has written itself need not be read.
+    /// Skips a record that the service has appended itself, since it need not be read back.
     pub fn on_appended(&mut self, queue: QueueId, offset: QueueOffset) {
         let progress = self.queues.entry(queue).or_default();
         if progress.next == offset {
@@ -86,18 +90,18 @@ impl ReviveLog {
         self.needs_commit = true;
     }
 
-    /// The ends of its queues.
+    /// Returns the max offset of each revive queue.
     pub fn ends(&self) -> Vec<RevivePosition> {
         self.queues.iter().map(|(queue, progress)| (*queue, progress.end)).collect()
     }
 
-    /// Where there is most to read.
+    /// Returns the read position in the queue with the most unread records.
     fn most_unread(&self) -> Option<RevivePosition> {
         let behind = self.queues.iter().filter(|(_, progress)| progress.next < progress.end);
         behind.max_by_key(|(_, progress)| progress.end - progress.next).map(|(queue, progress)| (*queue, progress.next))
     }
 
-    /// Whether it has records that the table does not know yet.
+    /// Returns whether the revive topic has records that the lease table does not reflect yet.
     pub fn is_behind(&self) -> bool {
         self.most_unread().is_some()
     }
@@ -106,7 +110,7 @@ impl ReviveLog {
         (!self.is_reading && self.awaited_dispatch.is_none() && self.most_unread().is_some()).then_some(self.not_before)
     }
 
-    /// From where on each queue is needed.
+    /// Returns the lowest offset that is still needed in each revive queue.
     pub fn replay_starts(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
         self.needs_commit = false;
         let replay_start = |queue, progress: &QueueProgress| {
@@ -123,7 +127,7 @@ impl ReviveLog {
         }
     }
 
-    /// Whether the offsets leave any record of ours to be read.
+    /// Returns whether the revive queue that mqcontainer writes to has records after its committed offset.
     pub fn has_unfinished(&self, view: &View, offsets: &ConsumerOffsets) -> bool {
         self.committed_replay_start(NATIVE_REVIVE_QUEUE, offsets)
             < view.queue_range(&self.topic_group.topic, NATIVE_REVIVE_QUEUE).max
@@ -149,7 +153,8 @@ impl ReviveLog {
                 self.committed_replay_start(queue, cx.offsets),
                 cx.turn.view.queue_range(&self.topic_group.topic, queue).max,
             );
-            // The offsets are those of a longer log; what is written from here on must not count as done with.
+            // The committed offset comes from a longer commit log. Lower it, or new records would count as already
+            // processed.
             if replay_start > end && !cx.turn.is_slave() {
                 self.commit_replay_start(queue, end, cx);
             }
@@ -161,7 +166,7 @@ impl ReviveLog {
 }
 
 impl PopService {
-    /// Has the next records read. When there are none for the first time, the tenure is loaded.
+    /// Starts reading the next revive records. The service counts as loaded the first time that none are left.
     pub fn read_log(&mut self, cx: &mut Context<'_>) {
         if self.revive_log.awaited_dispatch.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
             self.revive_log.open(cx);
@@ -186,7 +191,7 @@ impl PopService {
     pub fn replay(&mut self, batch: ReviveBatch, cx: &mut Context<'_>) {
         let ReviveBatch { queue, next, records, read_error } = batch;
         if let Some(reason) = read_error {
-            tracing::warn!(broker = %cx.turn.identity, %queue, reason, "records of the revive topic not read");
+            tracing::warn!(broker = %cx.turn.identity, %queue, reason, "cannot read some records of the revive topic");
         }
         let progress = self.revive_log.queues.entry(queue).or_default();
         if next <= progress.next {
@@ -199,7 +204,7 @@ impl PopService {
 
     fn apply(&mut self, record: ReviveRecord, timer_origin: Option<TimerOrigin>, cx: &mut Context<'_>) {
         match record {
-            // The tenure has written them itself.
+            // This run of the service wrote these records itself and has already applied them.
             ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. }
                 if self.is_loaded && self.can_write => {}
             ReviveRecord::Reset(_) if self.is_loaded => {}
@@ -229,7 +234,8 @@ impl PopService {
         }
     }
 
-    /// Of two checkpoints with one message the later pop counts. Of one checkpoint the later record does, unless it is only the twin.
+    /// Adds a replayed checkpoint to the table. If two checkpoints hold the same message, the later pop wins. Of two
+    /// records of the same checkpoint the later one wins, unless it is only the copy sent through a timer.
     fn restore(&mut self, mut checkpoint: Checkpoint, next: Option<QueueOffset>, cx: &Context<'_>) {
         let key = &checkpoint.key;
         if self.is_loaded {
@@ -250,13 +256,13 @@ impl PopService {
     }
 }
 
-/// Records of one queue.
+/// A batch of records read from one revive queue.
 #[derive(Debug)]
 pub(super) struct ReviveBatch {
     queue: QueueId,
     next: QueueOffset,
     records: Vec<(ReviveRecord, Option<TimerOrigin>)>,
-    /// Why some or all are missing.
+    /// The reason why some or all records could not be read.
     read_error: Option<String>,
 }
 
@@ -290,7 +296,7 @@ impl Scan for ReadReviveBatch {
             match stored.map(|stored| (ReviveRecord::read(&stored, &self.broker_name, self.now), stored)) {
                 Some((Ok(record), stored)) => records.push((record, stored)),
                 Some((Err(error), _)) => read_error = Some(format!("record {}: {error}", entry.offset)),
-                None => read_error = Some(format!("record {} is damaged or has expired", entry.offset)),
+                None => read_error = Some(format!("record {} is corrupt or has expired", entry.offset)),
             }
         }
         let (mut records, mut valid) = (records.into_iter().peekable(), Vec::new());
@@ -311,7 +317,7 @@ impl Scan for ReadReviveBatch {
     }
 }
 
-/// `None` for a record that was appended to the revive topic directly.
+/// Describes a record that a timer delivered. Returns `None` for one that was appended to the revive topic directly.
 fn timer_origin(record: &RecordView<'_>) -> Option<TimerOrigin> {
     record.property(key::TIMER_OUT_MS).map(|_| TimerOrigin {
         position: (record.queue_id, record.queue_offset),
@@ -320,7 +326,7 @@ fn timer_origin(record: &RecordView<'_>) -> Option<TimerOrigin> {
     })
 }
 
-/// Whether the log has the copy that was appended together with this announcement.
+/// Returns whether the commit log contains the retry copy that was appended together with this revive marker.
 fn has_retry_copy(view: &View, marker: &RecordView<'_>, read_mode: ReadMode) -> Result<bool, ReadError> {
     let next = view.record_at(marker.physical_offset + marker.bytes.len() as i64, read_mode)?;
     let copy = next.as_ref().and_then(|next| RecordView::parse(next, BodyCrc::Trust).ok());

@@ -1,4 +1,5 @@
-//! What a turn has done to the table of leases goes into the log, and the answers that depend on it wait for that.
+//! Writer of the revive topic. The journal collects a turn's changes to the lease table and appends them to the commit
+//! log. Responses that depend on those changes wait for the append.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,14 +20,15 @@ use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 use crate::protocol::pop::BATCH_MAX;
 use crate::store::{Append, NewMessage};
 
-/// An ack joins one of so many before it that are of the same checkpoint.
+/// The number of most recent pending acks that are searched for one of the same checkpoint to merge with.
 const ACK_MERGE_WINDOW: usize = 32;
 
-/// A start reads so many records of the revive topic, and [`RECORDS_PER_CHECKPOINT`] for each that is alive; older checkpoints are written again.
+/// Bounds the replay at startup to this many revive records, plus [`RECORDS_PER_CHECKPOINT`] for each live checkpoint.
+/// Checkpoints older than that are rewritten.
 pub(super) const REPLAY_RECORDS_BASE: i64 = 8_192;
 const RECORDS_PER_CHECKPOINT: i64 = 4;
 
-/// Checkpoints that one round writes again at most.
+/// Maximum number of checkpoints that one commit round rewrites.
 const REWRITES_MAX: usize = 4_096;
 
 /// Leases of one checkpoint that have ended.
@@ -37,26 +39,26 @@ struct PendingAck {
     options: AckOptions,
 }
 
-/// What the end of a lease causes besides an ack record.
+/// The effects that the end of a lease has in addition to its ack record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AckOptions {
-    /// The checkpoint, or its twin, may still be in a timer, so an ack follows it there.
+    /// Whether an ack is also sent through a timer, because the checkpoint or a copy of it may still be in one.
     pub needs_timer_ack: bool,
-    /// The metrics count an ack.
+    /// Whether the metrics count this as an ack.
     pub counts_in_metrics: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     resets: Vec<GroupQueue>,
-    /// With each, whether it is written for the first time.
+    /// The checkpoints to write, each with a flag that is true if it is written for the first time.
     checkpoints: BTreeMap<CheckpointId, bool>,
     ended: Vec<PendingAck>,
-    /// Those of this turn.
+    /// The responses produced in this turn.
     pub responses: Vec<(RequestId, Command)>,
-    /// The end of the last record.
+    /// The commit log offset at which the last appended record ends.
     pub end: PhysicalOffset,
-    /// Bytes of messages in answers that wait for the log, by the end of their records.
+    /// The body size of the responses that wait for durability, with the end offset of their records.
     waiting_responses: VecDeque<(PhysicalOffset, usize)>,
     pub waiting_bytes: usize,
 }
@@ -71,7 +73,8 @@ impl Journal {
     }
 
     pub fn ended(&mut self, key: CheckpointKey, offset: QueueOffset, options: AckOptions) {
-        // The acks of an ordered queue keep their order: a log that ends among them must leave no gap in a batch.
+        // The acks of an ordered queue keep their order, so that a commit log truncated among them leaves no gap in a
+        // batch.
         let is_candidate = |ended: &&mut PendingAck| match key.is_ordered {
             true => ended.key.queue == key.queue,
             false => ended.key == key && ended.options == options,
@@ -84,7 +87,7 @@ impl Journal {
         }
     }
 
-    /// A record is in the log, and these answers wait for it.
+    /// Notes that a record ending at `end` was appended, and that `responses` wait for it to become durable.
     pub fn on_appended(&mut self, end: PhysicalOffset, responses: &[(RequestId, Command)]) {
         self.end = end;
         let bytes = responses.iter().map(|(_, response)| response.body.len()).sum();
@@ -102,7 +105,7 @@ impl Journal {
 }
 
 impl PopService {
-    /// Puts messages in flight; leases that they had end.
+    /// Puts the checkpoint's messages in flight, ending any leases that they had before.
     pub fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
         checkpoint.leases.iter().for_each(|lease| self.release(&checkpoint.key.queue, lease.offset));
         match self.can_write {
@@ -146,7 +149,8 @@ impl PopService {
         }
     }
 
-    /// Answers stay in the journal when there is nothing to write.
+    /// Appends the journal's records to the commit log. If there are none, the responses stay in the journal for the
+    /// caller to send.
     pub fn write_journal(&mut self, cx: &mut Context<'_>) {
         if self.journal.is_empty() {
             return;
@@ -162,7 +166,8 @@ impl PopService {
         }
     }
 
-    /// Checkpoints come before acks: a log that ends between the two of an extension still has the message in flight.
+    /// Builds the journal's records, checkpoints before acks. A change of invisible time writes one of each, and the
+    /// message must stay in flight if the commit log ends between the two.
     fn build_records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
         let writer = self.writer(cx.turn);
         let mut records: Vec<_> =
@@ -181,7 +186,7 @@ impl PopService {
                 records.extend(to_timer_message(cx.turn, key, writer.timed_ack(key, offsets)));
             }
             records.push(writer.ack(key, offsets));
-            // Leases that end with their topic or group are no acks.
+            // Leases that end because their topic or group was deleted do not count as acks.
             if options.counts_in_metrics && self.leases.cursor(&key.queue).is_some() {
                 cx.stats.record_acks(cx.turn.time.steady, &key.queue.topic_group, offsets.len() as u64);
             }
@@ -189,8 +194,9 @@ impl PopService {
         records
     }
 
-    /// The checkpoints of the journal, newest first: whether each is new, and where its group goes on if the log ends behind it. That is
-    /// before the messages of those that follow, which nothing else would bring back.
+    /// Returns the journal's checkpoints, newest first, each with whether it is new and the offset at which its group
+    /// resumes if the commit log ends right after it. That offset precedes the messages of later checkpoints, which
+    /// would otherwise never be redelivered.
     fn unwritten_checkpoints(&self) -> Vec<(&Checkpoint, bool, QueueOffset)> {
         let existing =
             self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));

@@ -1,4 +1,5 @@
-//! The time during which one broker serves those who pop, and the order of what it does in a turn.
+//! The POP service: the state of one period in which a broker serves POP consumers, and the order of its work in a
+//! turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,37 +23,40 @@ use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::remoting::ConnectionId;
 use crate::store::Arrival;
 
-/// From one round of commits to the next.
+/// The interval between offset commit rounds.
 const COMMIT_INTERVAL_MILLIS: i64 = 100;
 
-/// After a read or a write has failed.
+/// The delay before a failed read or write is retried.
 pub(super) const RETRY_MILLIS: i64 = 1_000;
 
 #[derive(Debug)]
 pub(super) struct PopService {
     pub id: u64,
-    /// Whether the log takes its records: not at a slave that acts for its master.
+    /// Whether the service can append to the commit log. False at a slave that acts as master.
     pub can_write: bool,
-    /// Handles that are no newer may be a Java broker's.
+    /// The start time of this run. Receipt handles that are not newer may have been issued by a Java broker.
     pub started_at: Millis,
-    /// No pop is dated earlier, so that a handle from before a reset or a deletion fits no later delivery.
+    /// The lower bound of new pop times. It ensures that a receipt handle from before a reset or a deletion matches no
+    /// later delivery.
     pub earliest_pop_time: Millis,
-    /// The table has all that the log said when it began.
+    /// Whether the initial replay of the revive topic is complete.
     pub is_loaded: bool,
     pub is_stopping: bool,
-    /// Of a slave: acks for messages that the log has in flight, and whether its master has got all that it would have written.
+    /// At an acting master, the acks of messages that the commit log shows as in flight. `is_handed_over` says whether
+    /// the master has received all records that this slave could not write.
     pub acks_for_master: Vec<(CheckpointKey, QueueOffset)>,
     pub is_handed_over: bool,
     pub leases: LeaseTable,
     pub polls: Polls,
-    /// Peers that do not take their answers now, each with the groups and topics whose messages it was passed over for.
+    /// Connections that are not reading their responses, each with the groups and topics whose polls were skipped
+    /// because of that.
     pub congested: BTreeMap<ConnectionId, BTreeSet<TopicGroup>>,
     pub revive_log: ReviveLog,
     pub journal: Journal,
     pub commits: OffsetCommits,
     pub revive_state: ReviveState,
     pub timer_records: TimerRecords,
-    /// When the log may next warn of a poll that came too late.
+    /// The earliest time for the next warning about a late poll.
     pub next_late_warning: Moment,
     read_results: Vec<ReadResult>,
     next_commit_round: Moment,
@@ -88,10 +92,11 @@ impl PopService {
         self.polls.on_arrival(arrival);
     }
 
-    /// Messages are kept for the upkeep, so that the acks of this turn come first.
+    /// Handles the result of a scan. Messages are held until `run_maintenance`, so that the acks of this turn are
+    /// applied first.
     pub fn on_scan_result(&mut self, output: ScanOutput, cx: &mut Context<'_>) {
         match output {
-            ScanOutput::ReviveRecords(page) => self.replay(page, cx),
+            ScanOutput::ReviveRecords(batch) => self.replay(batch, cx),
             ScanOutput::Messages(read_result) => self.read_results.push(read_result),
             ScanOutput::Congested(topic_group, connections) => {
                 for connection in connections {
@@ -125,11 +130,12 @@ impl PopService {
         self.serve_polls(cx);
         self.begin_commit_round(progress, cx);
         self.write_journal(cx);
-        // Behind the journal: a checkpoint that was written after the ack of its revival would live again.
+        // This must follow the journal: a checkpoint written after the ack that its revive appends would become active
+        // again on replay.
         self.revive(cx);
     }
 
-    /// Whether nobody pops, so that a turn has nothing to do here.
+    /// Returns whether there is no POP activity, so that a turn can skip the service's maintenance.
     pub fn is_idle(&self) -> bool {
         self.leases.cursors().is_empty()
             && self.read_results.is_empty()
@@ -176,7 +182,7 @@ impl PopService {
         if !self.commits.is_round_in_progress() {
             return;
         }
-        // A broker that stops syncs all that it has written.
+        // A broker that is shutting down flushes everything that it has written.
         let durable_end = if self.is_stopping { cx.turn.view.dispatched() } else { progress.durable_end };
         let Some(round) = self.commits.finish(cx.turn.view.log_range().1, durable_end) else { return };
         for (queue, position) in round.offsets {
@@ -194,14 +200,14 @@ pub(super) fn not_loaded() -> Error {
 }
 
 impl PopState {
-    /// A message can be read.
+    /// Wakes the readers of a message that has just become readable.
     pub fn on_arrival(&mut self, arrival: &Arrival) {
         if let Some(service) = &mut self.service {
             service.on_arrival(arrival);
         }
     }
 
-    /// The polls of a connection that has ended take no more messages.
+    /// Cancels the polls of a closed connection, so that they take no more messages.
     pub fn on_connection_closed(
         &mut self,
         connection: ConnectionId,
@@ -214,7 +220,7 @@ impl PopState {
         }
     }
 
-    /// A congested peer has room again, so its polls are served again.
+    /// Resumes the polls of a congested connection that has buffer space again.
     pub fn on_connection_drained(&mut self, connection: ConnectionId) {
         let Some(PopService { congested, polls, .. }) = self.service.as_deref_mut() else { return };
         if let Some(skipped_groups) = congested.remove(&connection) {
@@ -229,7 +235,7 @@ impl PopState {
         }
     }
 
-    /// The broker stops: polls are answered, and offsets committed without delay.
+    /// Begins a shutdown: waiting polls get empty responses, and offsets are committed without delay.
     pub fn begin_shutdown(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
         if let Some(service) = &mut self.service {
             service.is_stopping = true;
@@ -237,14 +243,14 @@ impl PopState {
         self.cancel_polls(turn, effects);
     }
 
-    /// Whoever waits gets nothing.
+    /// Sends an empty response to every waiting poll.
     pub fn cancel_polls(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
         if let Some(service) = &mut self.service {
             effects.extend(service.polls.take_all(&|_| true).iter().map(|poll| empty_response(poll, turn)));
         }
     }
 
-    /// What is in memory does not count any more.
+    /// Stops the service and discards its in-memory state. Requests whose records were not written get an error.
     pub fn stop_service(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
         self.begin_shutdown(turn, effects);
         let loses_state = |service: &PopService| !service.can_write && !service.is_handed_over;
@@ -254,13 +260,13 @@ impl PopState {
             .is_some_and(|service| loses_state(service) && !service.leases.checkpoints().is_empty())
         {
             tracing::warn!(broker = %turn.identity,
-                "acts no more while popped messages are in flight: later ones that were acknowledged here may come again");
+                "stopped acting as master with POP messages in flight; some acknowledged messages may be redelivered");
         }
         let unwritten = self.service.take().into_iter().flat_map(|service| service.journal.responses);
         effects.extend(unwritten.map(|(to, _)| PopEffect::Reply { to, response: not_loaded().to_response() }));
     }
 
-    /// When there is something to do without any event.
+    /// Returns the next time at which POP has work to do even if no event occurs.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         let service = self.service.as_ref().and_then(|service| service.next_deadline());

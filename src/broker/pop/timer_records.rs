@@ -1,8 +1,8 @@
-//! Checkpoints and acks that go through timers: those of a Java broker that had the store, and the twins that this
-//! broker writes for Java when an invisible time is long.
+//! Checkpoints and acks that go through timers. They come from a Java broker that used the store before, or are
+//! *twins*: copies that this broker writes for Java when an invisible time is long.
 //!
-//! An ack is due after its checkpoint, but the wheel lets later timers overtake a burst. So an ack that finds no
-//! checkpoint is kept until every earlier timer has been read.
+//! An ack is due after its checkpoint, but the timer wheel lets later timers overtake a burst. An ack that finds no
+//! checkpoint (an *early ack*) is therefore kept until every earlier timer has been read.
 
 use std::collections::BTreeMap;
 
@@ -17,31 +17,33 @@ use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::{timer, topic_name};
 use crate::store::NewMessage;
 
-/// Acks that wait for their checkpoints. The message of a further one may come again.
+/// Maximum number of acks that wait for their checkpoints. Further acks are dropped, and their messages may be
+/// redelivered.
 const EARLY_ACKS_MAX: usize = 262_144;
 
-/// Messages for which the end of a checkpoint from an earlier tenure is remembered.
+/// Maximum number of messages for which the end of a checkpoint from an earlier run of the service is remembered.
 const FINISHED_MAX: usize = 100_000;
 
-/// For so long after its invisible time a checkpoint of Java's may still be on its way.
+/// How long after the end of its invisible time a Java broker's checkpoint may still arrive from a timer.
 const LATE_TIMER_MILLIS: i64 = 60_000;
 
-/// How a record of the revive topic came out of a timer.
+/// Details of a revive record that a timer delivered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TimerOrigin {
     pub position: RevivePosition,
     pub stored_at: Millis,
-    /// Java gives its records a `UNIQ_KEY`.
+    /// Whether a Java broker wrote the record. Only Java gives its records a `UNIQ_KEY`.
     pub is_from_java: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct TimerRecords {
-    /// By queue, pop time and offset.
+    /// Acks that arrived before their checkpoints, keyed by queue, pop time and offset.
     early_acks: BTreeMap<(GroupQueue, Millis, QueueOffset), TimerOrigin>,
     /// An ack was dropped at the limit since `early_acks` was last empty.
     has_overflowed: bool,
-    /// For each message, the pop time of the latest checkpoint from before this tenure that has ended during it.
+    /// For each message, the pop time of its latest checkpoint that predates this run of the service and ended during
+    /// it.
     finished: BTreeMap<(GroupQueue, QueueOffset), Millis>,
 }
 
@@ -50,8 +52,8 @@ impl TimerRecords {
         !self.early_acks.is_empty()
     }
 
-    /// Remembers that a checkpoint from before this tenure has ended for a message, so that neither its handle nor its
-    /// twin puts the message in flight again.
+    /// Remembers that a checkpoint from before this run of the service has ended for a message, so that neither its
+    /// receipt handle nor its timer twin puts the message in flight again.
     pub fn mark_finished(&mut self, key: &CheckpointKey, offset: QueueOffset) {
         if self.finished.len() < FINISHED_MAX {
             let latest = self.finished.entry((key.queue.clone(), offset)).or_insert(key.pop_time);
@@ -63,7 +65,7 @@ impl TimerRecords {
         self.finished.get(&(key.queue.clone(), offset)).is_some_and(|latest| key.pop_time <= *latest)
     }
 
-    /// Lowers the places from which a restart reads the revive topic, so that it finds the early acks again.
+    /// Lowers the positions from which a restart replays the revive topic, so that it finds the early acks again.
     pub fn lower_replay_starts(&self, replay_starts: &mut [RevivePosition]) {
         for TimerOrigin { position, .. } in self.early_acks.values() {
             if let Some(replay_start) = replay_starts.iter_mut().find(|replay_start| replay_start.0 == position.0) {
@@ -92,7 +94,8 @@ impl PopService {
     /// Removes the messages that are known to be finished from a checkpoint that came out of a timer.
     pub fn drop_finished(&mut self, checkpoint: &mut Checkpoint, timer_origin: TimerOrigin) {
         let key = &checkpoint.key;
-        // The table has every lease that this tenure has made, so its own twins add nothing.
+        // The table already has every lease that this run of the service created, so the twins that it wrote add
+        // nothing.
         let is_own_twin =
             !timer_origin.is_from_java && self.can_write && self.is_loaded && key.pop_time > self.started_at;
         checkpoint.leases.retain(|lease| {
@@ -105,21 +108,22 @@ impl PopService {
         });
     }
 
-    /// Forgets the early acks before which no timer is left.
+    /// Drops the early acks for which all earlier timers have been read.
     pub fn forget_early_acks(&mut self, progress: BrokerProgress) {
         let Some(oldest) = self.timer_records.early_acks.values().map(|timer_origin| timer_origin.stored_at).min()
         else {
             return;
         };
         if self.has_all_acks_until(oldest, progress) {
-            let existing = self.revive_state.acks_complete_until;
-            self.timer_records.early_acks.retain(|_, timer_origin| timer_origin.stored_at > existing);
+            let complete_until = self.revive_state.acks_complete_until;
+            self.timer_records.early_acks.retain(|_, timer_origin| timer_origin.stored_at > complete_until);
             self.timer_records.has_overflowed &= self.timer_records.has_early_acks();
         }
     }
 
-    /// The checkpoint of a handle that a Java broker gave out is in a timer until it is due, and its ack follows it
-    /// there. Returns whether this may be such a handle, of a message that is not known to be finished.
+    /// Sends an ack through a timer if the receipt handle may have been issued by a Java broker, whose checkpoint stays
+    /// in a timer until it is due. Returns whether it did so, which requires that the message is not known to be
+    /// finished.
     pub fn ack_timer_checkpoint(&mut self, handle_key: &CheckpointKey, offset: QueueOffset, cx: &Context<'_>) -> bool {
         let may_be_in_timer = handle_key.pop_time < self.started_at
             && (0..REVIVE_QUEUES_MAX).contains(&handle_key.revive_queue.0)
@@ -138,7 +142,7 @@ impl PopService {
         may_be_in_timer
     }
 
-    /// Whether a checkpoint may be in a timer, or on its way from there into the table.
+    /// Returns whether any checkpoint may still be in a timer, or delivered by one but not yet read into the table.
     fn may_have_timed_checkpoints(&self, turn: &Turn) -> bool {
         let has_had_timers = turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0)).max.0 > 0;
         let wheel_metrics = turn
@@ -152,9 +156,10 @@ impl PopService {
     }
 }
 
-/// The timer for a twin or an ack of this checkpoint. `None` if timers are switched off or do not reach that far.
+/// Wraps the twin or an ack of a checkpoint in a timer message. Returns `None` if timers are disabled or the delay
+/// exceeds their maximum.
 ///
-/// `timerCongestNumEachSlot` does not apply: a twin whose ack was refused would bring its message back.
+/// `timerCongestNumEachSlot` does not apply: if the ack of a twin were rejected, the twin would cause a redelivery.
 pub(super) fn to_timer_message(turn: &Turn, key: &CheckpointKey, mut record: NewMessage) -> Option<NewMessage> {
     let (options, now) = (&turn.config.timers, turn.time.wall);
     if !options.enabled || key.remaining_millis(now) > options.delay_max_millis {

@@ -1,12 +1,12 @@
-//! PULL_MESSAGE (11) and LITE_PULL_MESSAGE (361).
+//! Handlers for PULL_MESSAGE (11) and LITE_PULL_MESSAGE (361).
 //!
 //! ```text
-//! header -> checks -> Action::Pull -> found: the reader answers with `found`
-//!                                  -> nothing: `on_empty_pull` -> held (long poll) or answered
-//! held -> arrival or deadline -> Action::Pull once more, not held again
+//! header -> validation -> Action::Pull -> messages found: the reader task responds with `pull_response`
+//!                                      -> nothing found: `on_empty_pull` -> hold (long poll) or respond
+//! held -> message arrives or timeout -> Action::Pull once more, not held again
 //! ```
-//! A pull with an SQL92 expression goes on by itself over what it does not want (`broker/filter/sql.rs`).
-//! Rules and the order of the checks: Java's `PullMessageProcessor`.
+//! A pull with an SQL92 filter keeps reading past messages that do not match (`broker/filter/sql.rs`). The validation
+//! rules and their order follow Java's `PullMessageProcessor`.
 
 use std::sync::Arc;
 
@@ -36,27 +36,30 @@ use crate::protocol::sql92::Filter;
 use crate::protocol::sys_flag::{self, perm};
 use crate::store::{GetStatus, ReadResult};
 
-/// Messages of one pull at most, whatever the client asks for.
+/// Maximum number of messages per pull, regardless of the requested count.
 const MESSAGES_MAX: i32 = 1024;
 
-/// A pull is not held longer than this, whatever the client asks for.
+/// Maximum long-poll duration, regardless of the requested timeout.
 const HOLD_MILLIS_MAX: i64 = 120_000;
 
-/// A pull with a newer subscription than the broker knows is refused, as in Java, this long after its client's last heartbeat: the
-/// one that tells the new subscription is then probably on its way. Later it is answered whatever its tags are, which clients check
-/// again. Java refuses it until the next heartbeat; but its clients leave out the one after a rebalance while another is under way,
-/// and got nothing for 30 s (apache/rocketmq#3434). Their pulls begin 500 ms after a rebalance.
+/// For this long after a client's last heartbeat, a pull with a newer subscription version than the broker's is
+/// rejected, as in Java, because the heartbeat with the new subscription is probably in transit. Afterwards the pull is
+/// served without tag filtering, which is safe because clients filter by tag again.
+///
+/// Java rejects such pulls until the next heartbeat. However, Java clients skip the heartbeat after a rebalance if
+/// another one is in progress, and then receive nothing for 30 s (apache/rocketmq#3434). They start pulling 500 ms
+/// after a rebalance.
 const HEARTBEAT_GRACE_MILLIS: i64 = 200;
 
-/// Room for the header of an answer: its fields, and their names with numbers of usual length.
+/// Capacity preallocated for a response header: the number of fields, and the bytes for their names and typical values.
 const HEADER_FIELDS: usize = 6;
 const HEADER_BYTES: usize = 160;
 
-/// Brokers ids in answers: read on from the master.
+/// The `suggestWhichBrokerId` value that directs a consumer to the master.
 const MASTER_ID: i64 = BrokerId::MASTER.0;
 
 impl Core {
-    /// Checks a pull and has the queue read.
+    /// Validates a pull and schedules the read of its queue.
     pub(in crate::broker) fn pull(
         &mut self,
         now: Millis,
@@ -99,7 +102,7 @@ impl Core {
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
-            suggestion: advice(&self.ha, &self.turn, &settings),
+            suggestion: suggestion_for(&self.ha, &self.turn, &settings),
         });
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
             self.consumption.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
@@ -112,7 +115,7 @@ impl Core {
         Ok(())
     }
 
-    /// What a pull wants, tags or properties: from its own header, or from the group's last heartbeat.
+    /// Returns the tag filter or SQL92 filter of a pull, taken from its header or from the group's last heartbeat.
     fn resolve_subscription(
         &mut self,
         client: &Client,
@@ -149,7 +152,7 @@ impl Core {
                 consumer_group.members.get(&client.connection).map(|member| member.last_heartbeat.steady);
             let within_grace_period = last_heartbeat
                 .is_some_and(|last_heartbeat| self.turn.time.steady.since(last_heartbeat) < HEARTBEAT_GRACE_MILLIS);
-            // Clients do not check properties again.
+            // Clients filter by tag again but do not evaluate SQL92, so an SQL92 pull must never be served unfiltered.
             if within_grace_period || (by_properties && !filter::is_tag_type(Some(kind))) {
                 return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
             }
@@ -167,9 +170,11 @@ impl Core {
 }
 
 impl Leadership {
-    /// Whether somebody in the DLedger group may have shown more than this member: everybody but a leader that is sure to be the only one, has
-    /// committed something of its own term, and shows all that is committed. Its queues end later than here, and a consumer that is
-    /// further must not be sent back.
+    /// Returns whether another broker of the group may have delivered messages that this one does not have in its
+    /// queues yet. If so, a consumer that is ahead of this broker must not be rewound.
+    ///
+    /// In a DLedger group, this holds for every member except a leader that has a valid lease, has committed an entry
+    /// of its own term, and has dispatched everything committed.
     pub(crate) fn may_lag(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.replica() {
             return self.is_fenced(turn) || !replica.has_dispatched_earlier_epochs(turn.view.dispatched());
@@ -181,8 +186,9 @@ impl Leadership {
     }
 }
 
-/// Java's container never sends a consumer to a slave; this one does, as Java's single broker.
-fn advice(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConfig) -> BrokerSuggestion {
+/// Decides which broker the consumer should pull from next. Java's BrokerContainer never directs a consumer to a slave;
+/// mqcontainer does, like a standalone Java broker.
+fn suggestion_for(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConfig) -> BrokerSuggestion {
     let (recent, old) = match turn.config.requests.slave_read {
         true => (settings.broker_id, settings.which_broker_when_consume_slowly),
         false => (MASTER_ID, MASTER_ID),
@@ -194,7 +200,8 @@ fn advice(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConf
     BrokerSuggestion { hot_read_broker: recent, cold_read_broker: old, slave, may_lag: leadership.may_lag(turn) }
 }
 
-/// The master of this slave is back: whoever waits here is sent to it (Java: `notifyMasterOnline`).
+/// Releases all held pulls when this slave's master is back online, so that their consumers are redirected to it (Java:
+/// `notifyMasterOnline`).
 pub(in crate::broker) fn on_master_online(consumption: &mut Consumption, actions: &mut Vec<Action>) {
     let mut pulls = consumption.pending_pulls.release_all(None);
     for pull in &mut pulls {
@@ -227,7 +234,7 @@ fn hold_until(turn: &Turn, header: &PullRequest<'_>) -> Option<Moment> {
     Some(turn.time.steady.plus(requested_millis.clamp(0, HOLD_MILLIS_MAX)))
 }
 
-/// The queue was read and there was nothing for this pull.
+/// Handles a read that found no messages for the pull: reads again, holds the pull, or responds.
 pub(in crate::broker) fn on_empty_pull(
     consumption: &mut Consumption,
     leadership: &Leadership,
@@ -237,7 +244,8 @@ pub(in crate::broker) fn on_empty_pull(
     read: &ReadResult,
     actions: &mut Vec<Action>,
 ) {
-    // It may have come to a leader that is a follower now, whose queues may seem to end earlier.
+    // This broker may have lost leadership since the pull arrived, so its queues may now end before the consumer's
+    // offset.
     pull.suggestion.may_lag |= leadership.may_lag(turn);
     let is_at_end = read.status == GetStatus::OffsetOverflowOne;
     if let Some(search) = &mut pull.search
@@ -257,10 +265,11 @@ pub(in crate::broker) fn on_empty_pull(
         actions.push(Action::Reply { to: pull.to, response: pull_response(&pull, &read, Bytes::new()) });
         return;
     }
-    // A message may have come between the read and now; nobody would wake the pull for that one.
+    // A message may have arrived since the read. Its arrival would no longer wake the pull, so read again instead of
+    // holding.
     let range = turn.view.queue_range(&pull.topic, pull.queue);
     if (range.min.0..range.max.0).contains(&pull.from.0) {
-        // It may be none that is looked for.
+        // An SQL92 pull at the end of the queue may still be held afterwards, since the new message may not match.
         pull.hold_until.take_if(|_| pull.search.is_none() || !is_at_end);
         actions.push(Action::Pull { pull });
         return;
@@ -270,17 +279,17 @@ pub(in crate::broker) fn on_empty_pull(
     }
 }
 
-/// Reads again for pulls that a message or their deadline has released.
+/// Schedules another read for pulls that were released from long polling.
 pub(in crate::broker) fn read_again(pulls: Vec<Pull>, actions: &mut Vec<Action>) {
     actions.extend(pulls.into_iter().map(|pull| Action::Pull { pull: Box::new(pull) }));
 }
 
-/// The answer to a held pull that ends without having been read again.
+/// Builds the response for a held pull that is ended without another read.
 pub(in crate::broker) fn not_found_response(turn: &Turn, pull: &Pull) -> Command {
     empty_response(turn, pull, response::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE", pull.from)
 }
 
-/// An operator has moved the group: the client goes on from there.
+/// Builds the response that directs the client to continue at `next` after an offset reset.
 pub(crate) fn offset_reset_response(turn: &Turn, pull: &Pull, next: QueueOffset) -> Command {
     empty_response(turn, pull, response::PULL_OFFSET_MOVED, "OFFSET_RESET", next)
 }
@@ -293,7 +302,7 @@ fn empty_response(turn: &Turn, pull: &Pull, code: i32, status: &str, next: Queue
     response
 }
 
-/// The tags of a subscription of a heartbeat.
+/// Returns the tag filter of a subscription that was registered by a heartbeat.
 fn tags_of(subscription: &SubscriptionData) -> TagFilter {
     if subscription.class_filter_mode || filter::is_all(&subscription.sub_string) {
         return TagFilter::All;
@@ -301,7 +310,7 @@ fn tags_of(subscription: &SubscriptionData) -> TagFilter {
     TagFilter::codes(subscription.code_set.iter().map(|code| i64::from(*code)))
 }
 
-/// The answer to a pull after its queue was read, with the records that were found.
+/// Builds the response to a pull from the read result and the records found.
 #[must_use]
 pub fn pull_response(pull: &Pull, read: &ReadResult, records: Bytes) -> Command {
     let outcome = PullOutcome::from_read(pull, read);
@@ -312,7 +321,7 @@ pub fn pull_response(pull: &Pull, read: &ReadResult, records: Bytes) -> Command 
     response
 }
 
-/// What a consumer is told besides messages.
+/// The response code, suggested broker and next offset of a pull response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PullOutcome {
     code: i32,
@@ -321,14 +330,15 @@ struct PullOutcome {
 }
 
 impl PullOutcome {
-    /// `PullMessageProcessor.composeResponseHeader`, `DefaultPullMessageResultHandler` and `nextOffsetCorrection`: a slave that
-    /// has nothing sends the consumer to its master as long as there is one, and it does not move consumers.
+    /// Derives the outcome from a read (Java: `PullMessageProcessor.composeResponseHeader`,
+    /// `DefaultPullMessageResultHandler`, `nextOffsetCorrection`). A slave without messages redirects the consumer to
+    /// its master while that is online, and does not correct consumer offsets unless `offsetCheckInSlave` is set.
     fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
-        let BrokerSuggestion { hot_read_broker: recent, cold_read_broker: old, slave, may_lag: lags } = pull.suggestion;
+        let BrokerSuggestion { hot_read_broker: recent, cold_read_broker: old, slave, may_lag } = pull.suggestion;
         let code = response_code(read.status, pull.from);
         let mut outcome =
             PullOutcome { code, suggested_broker: if read.is_cold { old } else { recent }, next: read.next };
-        if lags && code == response::PULL_OFFSET_MOVED && pull.from > read.max {
+        if may_lag && code == response::PULL_OFFSET_MOVED && pull.from > read.max {
             (outcome.code, outcome.next) = (response::PULL_NOT_FOUND, pull.from);
         }
         let Some(slave) = slave else { return outcome };
@@ -342,7 +352,8 @@ impl PullOutcome {
             outcome.code = if found { code } else { response::PULL_RETRY_IMMEDIATELY };
         }
         if outcome.code == response::PULL_OFFSET_MOVED && !slave.corrects_offsets {
-            // Java retries at once here too, which without a master turns into a loop; the consumer waits for a message.
+            // Java always responds with PULL_RETRY_IMMEDIATELY here, which causes a busy loop while the master is
+            // offline. In that case this broker lets the consumer wait for a message.
             outcome.suggested_broker = recent;
             outcome.code =
                 if slave.master_online { response::PULL_RETRY_IMMEDIATELY } else { response::PULL_NOT_FOUND };
@@ -363,7 +374,7 @@ impl PullOutcome {
     }
 }
 
-/// The remark of an answer: the name of Java's `GetMessageStatus`.
+/// Returns the name of Java's `GetMessageStatus`, which is used as the response remark.
 fn status_name(status: GetStatus) -> &'static str {
     match status {
         GetStatus::Found => "FOUND",
@@ -377,7 +388,7 @@ fn status_name(status: GetStatus) -> &'static str {
     }
 }
 
-/// `PullMessageProcessor.composeResponseHeader`: the code of each outcome of a read.
+/// Maps a read status to the response code (Java: `PullMessageProcessor.composeResponseHeader`).
 fn response_code(status: GetStatus, requested: QueueOffset) -> i32 {
     match status {
         GetStatus::Found => response::SUCCESS,
@@ -403,8 +414,9 @@ mod tests {
     const CORRECTS_OFFSETS: Option<SlavePullPolicy> =
         Some(SlavePullPolicy { master_online: false, corrects_offsets: true });
 
-    /// A pull from 5, with `slaveReadEnable` of a group that has the ids 0 and 2.
-    fn pull(slave: Option<SlavePullPolicy>, lags: bool) -> Pull {
+    /// Builds a pull from offset 5 that suggests broker 0 for hot reads and broker 2 for cold reads, as with
+    /// `slaveReadEnable`.
+    fn pull(slave: Option<SlavePullPolicy>, may_lag: bool) -> Pull {
         Pull {
             to: RequestId(1),
             connection: crate::remoting::ConnectionId(1),
@@ -419,11 +431,11 @@ mod tests {
             hold_until: None,
             topic_sys_flag: 0,
             group_sys_flag: 0,
-            suggestion: BrokerSuggestion { hot_read_broker: 0, cold_read_broker: 2, slave, may_lag: lags },
+            suggestion: BrokerSuggestion { hot_read_broker: 0, cold_read_broker: 2, slave, may_lag },
         }
     }
 
-    /// Code, suggested broker and next offset of the answer after a read that would go on at `max`.
+    /// Returns the response code, suggested broker and next offset for a read whose next offset is `max`.
     fn outcome_fields(pull: &Pull, status: GetStatus, cold: bool, max: i64) -> (i32, i64, i64) {
         let (min, max) = (QueueOffset(0), QueueOffset(max));
         let read = ReadResult { status, next: max, min, max, messages: Vec::new(), bytes: 0, is_cold: cold };
@@ -437,14 +449,18 @@ mod tests {
 
     #[test]
     fn a_lagging_member_does_not_rewind_consumers() {
-        let check = |lags: bool, status: GetStatus, max: i64, expected: (i32, i64, i64)| {
-            assert_eq!(outcome_fields(&pull(None, lags), status, false, max), expected, "{lags} {status:?} {max}");
+        let check = |may_lag: bool, status: GetStatus, max: i64, expected: (i32, i64, i64)| {
+            assert_eq!(
+                outcome_fields(&pull(None, may_lag), status, false, max),
+                expected,
+                "{may_lag} {status:?} {max}"
+            );
         };
         check(false, GetStatus::OffsetOverflowBadly, 3, (21, 0, 3));
         check(true, GetStatus::OffsetOverflowBadly, 3, (19, 0, 5));
         check(false, GetStatus::NoMessageInQueue, 0, (21, 0, 0));
         check(true, GetStatus::NoMessageInQueue, 0, (19, 0, 5));
-        // Deleted everywhere.
+        // Messages below the min offset were deleted on all members, so even a lagging one moves the consumer forward.
         check(true, GetStatus::OffsetTooSmall, 9, (21, 0, 9));
     }
 
@@ -495,8 +511,8 @@ mod tests {
     fn the_suggested_broker_follows_the_configuration() {
         let check = |lines: &str, expected: (i64, i64, bool)| {
             let core = Bench::with(lines).machine.core;
-            let advice = advice(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
-            assert_eq!((advice.hot_read_broker, advice.cold_read_broker, advice.slave.is_some()), expected);
+            let suggestion = suggestion_for(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
+            assert_eq!((suggestion.hot_read_broker, suggestion.cold_read_broker, suggestion.slave.is_some()), expected);
         };
         check("", (0, 0, false));
         check("slaveReadEnable = true", (0, 1, false));

@@ -1,12 +1,12 @@
-//! Pulls that found nothing and wait for a message (Java: `PullRequestHoldService`).
+//! Long polling: pulls that found nothing and wait for a message (Java: `PullRequestHoldService`).
 //!
 //! ```text
-//! nothing found --hold--> by queue --arrival with a wanted tag--> read again, not held a second time unless it looks for properties
-//!                                  --deadline-------------------> read again, not held a second time
-//!                                  --connection closed----------> forgotten
+//! nothing found --> held --message with a matching tag--> read again; only an SQL92 pull may be held again
+//!                        --timeout----------------------> read again; not held again
+//!                        --connection closed------------> dropped
 //! ```
 //!
-//! The number of held pulls is limited; one more is answered at once, and the client asks again.
+//! The number of held pulls is limited. At the limit, a pull gets an immediate response and the client pulls again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,15 +21,15 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::filter::retry::RetryFilter;
 use crate::broker::filter::sql::SqlSearch;
 
-/// Held pulls per broker.
+/// Maximum number of held pulls per broker.
 pub const HELD_PULLS_MAX: usize = 100_000;
 
-/// A checked pull, with all that its answer needs.
+/// A validated pull, with everything needed to build its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pull {
-    /// Who waits.
+    /// The request to respond to.
     pub to: RequestId,
-    /// Whose request it is.
+    /// The connection on which the request arrived.
     pub connection: ConnectionId,
     /// The consumer group.
     pub group: Arc<str>,
@@ -37,45 +37,47 @@ pub struct Pull {
     pub topic: Arc<str>,
     /// The queue.
     pub queue: QueueId,
-    /// The first offset wanted.
+    /// The queue offset at which to start reading.
     pub from: QueueOffset,
-    /// At most this many messages.
+    /// The maximum number of messages to return.
     pub messages_max: usize,
-    /// The tags wanted.
+    /// The subscription's tag filter.
     pub tags: TagFilter,
-    /// The properties wanted, if not tags.
+    /// The SQL92 filter and its search progress, if the subscription filters by properties.
     pub search: Option<SqlSearch>,
     /// Set when the topic is a retry topic of the group.
     pub retry_filter: Option<Arc<RetryFilter>>,
-    /// Until when it may wait for a message; `None` once it may not (any more).
+    /// The long-poll deadline, or `None` if the pull may not be held, or not held again.
     pub hold_until: Option<Moment>,
-    /// `topicSysFlag` of the answer.
+    /// `topicSysFlag` of the response.
     pub topic_sys_flag: i32,
-    /// `groupSysFlag` of the answer.
+    /// `groupSysFlag` of the response.
     pub group_sys_flag: i32,
-    /// Where the consumer is told to read on.
+    /// Determines which broker the response suggests for the next pull.
     pub suggestion: BrokerSuggestion,
 }
 
-/// Where a consumer is told to read on (`suggestWhichBrokerId`), and how a slave answers.
+/// Settings that determine the broker suggested for the next pull (`suggestWhichBrokerId`) and whether offsets are
+/// corrected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerSuggestion {
-    /// The broker for what is recent: 0, or with `slaveReadEnable` the group's `brokerId`.
+    /// The broker suggested for recent messages: 0, or with `slaveReadEnable` the group's `brokerId`.
     pub hot_read_broker: i64,
-    /// The broker for what is old: 0, or with `slaveReadEnable` the group's `whichBrokerWhenConsumeSlowly`.
+    /// The broker suggested for cold messages: 0, or with `slaveReadEnable` the group's `whichBrokerWhenConsumeSlowly`.
     pub cold_read_broker: i64,
-    /// Set by a slave.
+    /// Present if this broker is a slave.
     pub slave: Option<SlavePullPolicy>,
-    /// Another member of the DLedger group may have shown more: a consumer that is ahead of this one waits.
+    /// Whether another broker of the group may have delivered later messages. If so, a consumer that is ahead of this
+    /// broker waits instead of being rewound.
     pub may_lag: bool,
 }
 
-/// How a slave answers.
+/// Settings that determine how a slave responds to pulls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlavePullPolicy {
-    /// Its master is there: whoever finds nothing here asks the master.
+    /// Whether the master is online. If so, a consumer that finds nothing here is redirected to it.
     pub master_online: bool,
-    /// `offsetCheckInSlave`: it moves consumers whose offset it does not have; else only the master does.
+    /// Whether the slave corrects out-of-range consumer offsets (`offsetCheckInSlave`). Otherwise only the master does.
     pub corrects_offsets: bool,
 }
 
@@ -88,10 +90,11 @@ pub struct PendingPulls {
 }
 
 impl PendingPulls {
-    /// Holds a pull until its `hold_until`; gives it back when the limit is reached or it may not wait.
+    /// Holds a pull until its `hold_until` deadline.
     ///
     /// # Errors
-    /// The pull itself, to be answered now.
+    /// Returns the pull if it has no deadline or the limit of held pulls is reached. The caller must then respond
+    /// immediately.
     pub fn hold(&mut self, pull: Box<Pull>) -> Result<(), Box<Pull>> {
         let Some(deadline) = pull.hold_until else { return Err(pull) };
         if self.held.len() >= HELD_PULLS_MAX {
@@ -103,7 +106,7 @@ impl PendingPulls {
         Ok(())
     }
 
-    /// The pulls that a new message wakes: those of its queue that want its tag.
+    /// Releases the pulls that wait on a new message's queue and match its tag.
     pub fn wake(&mut self, topic: &Arc<str>, queue: QueueId, offset: QueueOffset, tags_code: i64) -> Vec<Pull> {
         let Some(waiting) = self.by_queue.get(&(Arc::clone(topic), queue)) else { return Vec::new() };
         let wanted =
@@ -112,28 +115,29 @@ impl PendingPulls {
         ids.into_iter().filter_map(|id| self.release_on_arrival(id)).collect()
     }
 
-    /// Releases a pull for what has come, which may be nothing that it looks for.
+    /// Releases a pull because a message arrived. An SQL92 pull keeps its deadline, since the message may not match its
+    /// filter.
     fn release_on_arrival(&mut self, id: RequestId) -> Option<Pull> {
         let deadline = self.held.get(&id)?.hold_until;
         let pull = self.release(id)?;
         Some(Pull { hold_until: deadline.filter(|_| pull.search.is_some()), ..pull })
     }
 
-    /// The pulls whose time is over.
+    /// Releases the pulls whose deadline has passed.
     pub fn release_expired(&mut self, now: Moment) -> Vec<Pull> {
         let expired_ids: Vec<RequestId> =
             self.by_deadline.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| *id).collect();
         expired_ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// Forgets the pulls of a closed connection; returns them so that their reply slots can go too.
+    /// Releases the pulls of a closed connection, so that the caller can also drop their reply slots.
     pub fn release_connection(&mut self, connection: ConnectionId) -> Vec<Pull> {
         let ids: Vec<RequestId> =
             self.held.values().filter(|pull| pull.connection == connection).map(|pull| pull.to).collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// Releases every pull of a topic (it was deleted) or all of them (the broker stops).
+    /// Releases all pulls of one topic (after its deletion) or, for `None`, of all topics (for example at shutdown).
     pub fn release_all(&mut self, topic: Option<&str>) -> Vec<Pull> {
         let ids: Vec<RequestId> = self
             .held
@@ -144,26 +148,26 @@ impl PendingPulls {
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// Releases the pulls of a group that an operator has moved.
+    /// Releases a group's pulls on a topic after an offset reset.
     pub fn release_group(&mut self, topic: &str, group: &str) -> Vec<Pull> {
         let of_group = |pull: &&Pull| *pull.topic == *topic && *pull.group == *group;
         let ids: Vec<RequestId> = self.held.values().filter(of_group).map(|pull| pull.to).collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// When the next pull has waited long enough.
+    /// Returns the earliest deadline of any held pull.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
-    /// How many are held.
+    /// Returns the number of held pulls.
     #[must_use]
     pub fn len(&self) -> usize {
         self.held.len()
     }
 
-    /// Whether none is held.
+    /// Returns whether no pulls are held.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.held.is_empty()

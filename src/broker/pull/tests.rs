@@ -1,4 +1,4 @@
-//! Pulls, held pulls, offsets, lookups.
+//! Tests of pulls, long polling, consumer offsets and message lookups.
 
 use bytes::BytesMut;
 
@@ -11,7 +11,8 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::QueueId;
 use crate::protocol::record::{BodyCrc, records};
 
-/// Header of a pull of group `g` with the subscription of its heartbeat.
+/// Returns the header fields of a pull by group `g`. The subscription of its heartbeat applies unless `sys_flag`
+/// selects the one in the header.
 fn pull_fields<'a>(topic: &'a str, queue: &'a str, from: &'a str, sys_flag: &'a str) -> Vec<(&'a str, &'a str)> {
     vec![
         ("consumerGroup", "g"),
@@ -149,7 +150,8 @@ fn a_long_poll_waits_for_a_matching_message() {
     assert_eq!(got.map(|counts| (&*counts.group, counts.totals.messages)).collect::<Vec<_>>(), [("g", 1)]);
 }
 
-/// A broker with consumers of `a > 1` in topic `t`, and a pull from an offset that may wait.
+/// Returns a broker on which group `g` subscribes to topic `t` with the SQL92 `expression`, and a function that sends a
+/// long poll from a given offset.
 fn bench_with_sql_filter(expression: &str) -> (Bench, impl Fn(&mut Bench, &str) -> RequestId) {
     let mut bench = Bench::with("enablePropertyFilter = true");
     bench.create_topic("t");
@@ -165,7 +167,7 @@ fn bench_with_sql_filter(expression: &str) -> (Bench, impl Fn(&mut Bench, &str) 
 }
 
 fn pull_result(bench: &mut Bench, id: RequestId) -> (i32, String, usize) {
-    let response = bench.answer(id).expect("an answer");
+    let response = bench.answer(id).expect("a response");
     let messages = records(&response.body.to_bytes(), BodyCrc::Check).count();
     (response.code, response.ext.get("nextBeginOffset").unwrap_or_default().to_owned(), messages)
 }
@@ -178,14 +180,14 @@ fn an_sql_pull_returns_only_matching_messages() {
     }
     let id = pull(&mut bench, "0");
     assert_eq!(pull_result(&mut bench, id), (0, "5".to_owned(), 2));
-    // Nothing is left for it; it waits, also for what it does not want.
+    // No matching message remains, so the pull is held. It stays held when non-matching messages arrive.
     let id = pull(&mut bench, "4");
     bench.produce("t", 0, "none", "");
     bench.produce("t", 0, "less", "a\u{1}-1\u{2}");
     assert_eq!((bench.answer(id), bench.snapshot().held_pulls), (None, 1));
     bench.produce("t", 0, "more", "a\u{1}2\u{2}");
     assert_eq!(pull_result(&mut bench, id), (0, "8".to_owned(), 1));
-    // At the end of its time it is told how far it is.
+    // A pull that times out receives the offset after the messages that it skipped.
     let id = pull(&mut bench, "4");
     assert_eq!(pull_result(&mut bench, id), (0, "8".to_owned(), 1));
     let id = pull(&mut bench, "8");
@@ -226,7 +228,7 @@ fn a_subscription_with_a_wrong_or_unknown_expression_gets_nothing() {
     check(&[("expressionType", "SQL92"), ("subscription", "a = 5")], 0);
     check(&[("expressionType", "SQL92"), ("subscription", "a = 6")], 20);
     check(&[("expressionType", "SQL92"), ("subscription", "a = ")], 23);
-    // Its expression comes with the next heartbeat.
+    // The pull is rejected because the broker only receives the newer expression with the next heartbeat.
     bench.pass(1_000);
     let changes = [("expressionType", "SQL92"), ("subVersion", "2")];
     let response = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
@@ -244,7 +246,7 @@ fn an_offset_reset_is_returned_to_a_held_pull() {
     let response = bench.answer(id).unwrap();
     assert_eq!((response.code, response.ext.get("nextBeginOffset")), (21, Some("0")));
     let commit = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "1")];
-    assert_eq!(bench.ask(UPDATE_CONSUMER_OFFSET, &commit, "").remark, None, "commits count again");
+    assert_eq!(bench.ask(UPDATE_CONSUMER_OFFSET, &commit, "").remark, None, "commits are accepted again");
 }
 
 #[test]
@@ -277,7 +279,7 @@ fn offsets_are_committed_and_queried() {
 
 #[test]
 fn a_new_group_starts_at_offset_zero_even_for_cold_messages() {
-    // Nothing but the newest message is close at hand.
+    // With this setting, every message except the newest counts as cold (not in memory).
     let mut bench = Bench::with("accessMessageInMemoryMaxRatio = 0");
     bench.create_topic("t");
     (0..3).for_each(|_| drop(bench.produce("t", 0, "old", "")));
@@ -287,9 +289,9 @@ fn a_new_group_starts_at_offset_zero_even_for_cold_messages() {
         (response.code, response.ext.get("offset").map(str::to_owned))
     };
     assert_eq!(position("0"), (0, Some("0".to_owned())));
-    // Whose first message may come before the client has asked where the end is.
+    // An empty queue also yields 0, because its first message may arrive before the client queries the max offset.
     assert_eq!(position("1"), (0, Some("0".to_owned())));
-    assert_eq!(position("2"), (22, None), "no queue of the topic");
+    assert_eq!(position("2"), (22, None), "the topic has no such queue");
 }
 
 #[test]

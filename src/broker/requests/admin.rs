@@ -1,4 +1,4 @@
-//! Which family an administrator's request belongs to (Java: `AdminBrokerProcessor.processRequest`).
+//! Routing of admin requests to their handlers (Java: `AdminBrokerProcessor.processRequest`).
 
 use crate::broker::admin::handler::cleanup::{clean, clean_unused_topics};
 use crate::broker::clients::handler::broker_to_client::{consume_directly, consumer_status, forward_running_info};
@@ -27,7 +27,7 @@ const CHANGES_PENDING_WORK: [i32; 4] = [
 ];
 
 impl Core {
-    /// Every code that is not on the path of messages; an unknown one is refused.
+    /// Dispatches all requests other than those for sending and consuming. Unknown codes are rejected.
     pub(super) fn dispatch_admin(
         &mut self,
         now: Millis,
@@ -72,7 +72,7 @@ impl Core {
         }
     }
 
-    /// What changes tables and nothing else, or only tells.
+    /// Dispatches the requests that only change metadata tables or only read state.
     fn dispatch_metadata_or_query(&mut self, command: &Command) -> Result<Outcome, Error> {
         let Core { turn, metadata: catalogue, clients, consumption, schedule, stats, .. } = self;
         Ok(match command.code {

@@ -1,4 +1,4 @@
-//! The body of a request.
+//! Decoding of request bodies.
 
 use serde::de::DeserializeOwned;
 
@@ -6,7 +6,7 @@ use crate::broker::error::Error;
 use crate::protocol::command::Command;
 use crate::protocol::json;
 
-/// The body of a request, in Java's JSON.
+/// Decodes a request body from Java's JSON dialect.
 pub(in crate::broker) fn decode_body<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
     json::from_java(&command.body.to_bytes())
         .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })

@@ -37,16 +37,16 @@ use crate::broker::offsets::handler::{max_offset, min_offset, query_consumer_off
 use crate::broker::scheduled::timer::handler::recall::recall;
 use crate::broker::{lite, pop, transactions};
 
-/// From this version on a client says itself how often a message is tried (Java: `V3_4_9`).
+/// The first client version that sends its own maximum number of retries (Java: `V3_4_9`).
 const CLIENT_RECONSUME_TIMES_MIN_VERSION: i32 = version::V3_4_9;
 
-/// What becomes of a request at once.
+/// The immediate result of handling a request.
 pub(crate) enum Outcome {
-    /// This is the answer, as soon as what it promises is safe.
+    /// Send this response once its gate is satisfied.
     Respond(GatedResponse),
-    /// Whoever looks that up in the store answers.
+    /// A reader runs this store query and responds.
     Query(Query),
-    /// The answer comes of a later event.
+    /// A later event produces the response.
     Deferred,
 }
 
@@ -69,7 +69,7 @@ impl From<Query> for Outcome {
 }
 
 impl Core {
-    /// Handles one request; every request is answered exactly once, now or by a later event.
+    /// Handles one request. Every request gets exactly one response, now or after a later event.
     pub(super) fn handle_request(
         &mut self,
         now: Millis,
@@ -168,7 +168,7 @@ impl Core {
     }
 }
 
-/// What a request is to make; nothing as a rule.
+/// Returns whether a request creates topics or groups, or `None` for any other request.
 fn creation_kind(catalogue: &Catalogue, command: &Command) -> Option<CreationKind> {
     match command.code {
         request::UPDATE_AND_CREATE_TOPIC => {
@@ -183,7 +183,7 @@ fn creation_kind(catalogue: &Catalogue, command: &Command) -> Option<CreationKin
     }
 }
 
-/// Refuses what needs more than this broker is now.
+/// Rejects a request whose requirements the broker cannot meet in its current role.
 pub(super) fn check_requirements(
     catalogue: &Catalogue,
     leadership: &Leadership,
@@ -197,12 +197,12 @@ pub(super) fn check_requirements(
     check_slave(turn, code, requirements)
 }
 
-/// The handler has seen to the answer.
+/// Converts the result of a handler that arranges its own response.
 pub(super) fn deferred(result: Result<(), Error>) -> Result<Outcome, Error> {
     result.map(|()| Outcome::Deferred)
 }
 
-/// How often a message may be tried: as the client says, else as the group is configured.
+/// Returns the maximum number of retries: the client's value if it sent one, otherwise the group's.
 pub(super) fn reconsume_times_max(command: &Command, requested: Option<i32>, group: &SubscriptionGroupConfig) -> i32 {
     match requested {
         Some(times) if command.version >= CLIENT_RECONSUME_TIMES_MIN_VERSION => times,

@@ -1,16 +1,18 @@
-//! What a slave refuses (Java: `rejectRequest` of the processors, `HookUtils.checkBeforePutMessage`, `AdminBrokerProcessor`).
+//! Checks that reject requests on a slave (Java: `rejectRequest` of the processors, `HookUtils.checkBeforePutMessage`,
+//! `AdminBrokerProcessor`).
 //!
-//! Java 5.5.0 has the refusal of changed tables (`validateSlave`) and does not call it: there such a change is gone with the next copy of the
-//! master's tables.
+//! Java 5.5.0 has a check that rejects metadata changes (`validateSlave`) but does not call it, so there such a change
+//! is overwritten by the next sync from the master.
 //!
-//! Everything else it does like a master: it gives messages out, takes offsets, knows clients, locks queues, answers tools.
+//! A slave handles everything else like a master: it serves messages, accepts offsets, tracks clients, locks queues and
+//! responds to admin tools.
 
 use crate::broker::engine::context::Turn;
 use crate::broker::error::Error;
 use crate::protocol::codes::request;
 use crate::protocol::requests::Requirement;
 
-/// Refuses what would make this broker another than the master that it copies.
+/// Rejects requests that would make a slave diverge from its master, and reads if `slaveReadEnable` is false.
 pub(super) fn check_slave(turn: &Turn, code: i32, requirements: Requirement) -> Result<(), Error> {
     if !turn.is_slave() {
         return Ok(());

@@ -1,4 +1,5 @@
-//! What Java has and this program leaves out: requests for it are refused by name, and a store that holds it is told so at the start.
+//! Java broker features that mqcontainer does not implement. Requests for them are rejected with the feature's name,
+//! and their data in a store causes a warning at startup.
 
 use crate::broker::engine::context::Turn;
 use crate::broker::error::Error;
@@ -10,52 +11,58 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::{json, lite, topic_name};
 use crate::store::ReadMode;
 
-/// Names in one line of the log.
+/// The maximum number of names listed in one warning.
 const LISTED_NAMES_MAX: usize = 10;
 /// Where Java keeps static topics.
 const STATIC_TOPICS_FILE: &str = "topicQueueMapping.json";
-/// Java's wheel takes a timer in sooner than this, unless it leaves timers to RocksDB.
+/// Java's timer wheel enqueues a timer within this time, unless timers are stored in RocksDB.
 const WHEEL_LAG_MILLIS: i64 = 10_000;
 
-/// Folders of a store that are a RocksDB only when Java was told so, with what that means. `rocksdbstore` is always one.
+/// Store directories that hold a RocksDB only if Java was configured for it, each with its warning. `rocksdbstore` is
+/// omitted because every Java store has it.
 const ROCKSDB_DIRS: [(&[&str], &str); 3] = [
     (
         &["consumequeue", "consumequeue_rocksdb"],
-        "consume queues in RocksDB, which are not read: queues are made of the commit log, and one whose messages have all expired \
-         counts from 0. Before Java uses this store again, set storeType=default there",
+        "consume queues in RocksDB, which are not read: queues are rebuilt from the commit log, and a queue whose \
+         messages have all expired restarts at offset 0. Before a Java broker uses this store again, set \
+         storeType=default there",
     ),
     (
         &["config/topics", "config/subscriptionGroups", "config/consumerOffsets", "config/metadata", "config/rdb"],
-        "topics, groups or offsets in RocksDB, which are not read: only config/*.json counts. Export them with Java's mqadmin \
-         rocksDBConfigToJson first",
+        "topics, groups or offsets in RocksDB, which are not read: only config/*.json is loaded. Export them with \
+         Java's mqadmin rocksDBConfigToJson first",
     ),
     (
         &["kvStore"],
-        "popped messages in RocksDB, which are not read: those without an acknowledgement do not come again. Let Java finish them, \
-         or move them to the log with its mqadmin exportPopRecord",
+        "popped messages in RocksDB, which are not read: unacknowledged ones are not redelivered. Let the Java \
+         broker finish them, or move them to the commit log with its mqadmin exportPopRecord",
     ),
 ];
 
-/// The refusal of a code that has no handler.
+/// Returns the error for a request code that has no handler.
 pub(crate) fn unsupported_code_error(code: i32) -> Error {
     let why = match code {
-        request::UPDATE_AND_CREATE_STATIC_TOPIC => "static topics are left out; make an ordinary one with updateTopic",
+        request::UPDATE_AND_CREATE_STATIC_TOPIC => {
+            "static topics are not implemented; create a normal topic with updateTopic"
+        }
         request::UPDATE_COLD_DATA_FLOW_CTR_CONFIG
         | request::REMOVE_COLD_DATA_FLOW_CTR_CONFIG
         | request::GET_COLD_DATA_FLOW_CTR_INFO
         | request::SET_COMMITLOG_READ_MODE => {
-            "cold-data control is left out; io_weight bounds a broker's reads from the disk"
+            "cold-data control is not implemented; use io_weight to limit a broker's disk reads"
         }
         request::CHECK_ROCKSDB_CQ_WRITE_PROGRESS
         | request::EXPORT_ROCKSDB_CONFIG_TO_JSON
         | request::SWITCH_TIMER_ENGINE
-        | request::POP_ROLLBACK => "RocksDB engines are left out; everything is kept in Java's default files",
+        | request::POP_ROLLBACK => {
+            "RocksDB engines are not implemented; all data is stored in Java's default file formats"
+        }
         _ => return Error::CodeUnknown { code },
     };
     Error::Unsupported { code, why }
 }
 
-/// A sentence for each kind of such data in a store: what it is, what that means, what to do, and where it was found.
+/// Returns one warning for each kind of unsupported data in the store, with its consequence, remedy and location.
 pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<String> {
     let store = &turn.config.store;
     let topics_with_attribute = |name: &str, value: &str| {
@@ -81,33 +88,37 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
     let mut found: Vec<(Vec<String>, &str)> = vec![
         (
             mappings.flatten().and_then(|content| static_topics(&content)).unwrap_or_default(),
-            "static topics, which are served as ordinary ones: their logical queues and offsets are unknown here. Let consumers finish \
-             them at Java, and make them anew with updateTopic",
+            "static topics, which are served as ordinary ones: their logical queues and offsets are ignored. Drain \
+             them on the Java broker, then recreate them with updateTopic",
         ),
         (
             topics_with_attribute("cleanup.policy", "COMPACTION"),
-            "compaction topics, which are served as ordinary ones: their messages expire, and what is only in compaction/ is not read. \
-             Keep these topics at a Java broker",
+            "compaction topics, which are served as ordinary ones: their messages expire, and data that exists only \
+             in compaction/ is not read. Keep these topics on a Java broker",
         ),
         (
             topics_with_attribute("queue.type", "BatchCQ"),
-            "topics with batch queues, of which batchconsumequeue/ is not read. Let consumers finish them at Java, and make them anew",
+            "topics with batch queues, whose batchconsumequeue/ is not read. Drain them on the Java broker, then \
+             recreate them",
         ),
         (
             non_empty_topics(|topic| topic == topic_name::ROCKSDB_TRANSACTION_HALF),
-            "half messages of the RocksDB engine, about which no producer is asked. Let Java end those that are open",
+            "half messages of the RocksDB engine, for which no transaction check is sent. Let the Java broker \
+             finish the open transactions",
         ),
         (
             first_timer_outside_wheel(disk, turn)
                 .map(|from| format!("{} from {from}", topic_name::WHEEL_TIMER))
                 .into_iter()
                 .collect(),
-            "timers that Java's wheel has not seen, as with timerRocksDBEnable. None is lost, but those that RocksDB has delivered come \
-             again. To avoid that at other brokers, move them when retention has taken those timers (mqadmin switchTimerEngine ends new ones)",
+            "timers that Java's wheel has not seen, as with timerRocksDBEnable. None is lost, but those that \
+             RocksDB has delivered are delivered again. To avoid that on other brokers, migrate them after retention \
+             has deleted those timers (mqadmin switchTimerEngine stops new ones)",
         ),
         (
             non_empty_topics(|topic| topic_name::is_lmq(topic) && lite::split(topic).is_none()),
-            "light message queues that are no lite topics, and are not served. Consume their messages from the topics they were sent to",
+            "light message queues that are not lite topics and are not served. Consume their messages from the \
+             topics they were sent to",
         ),
     ];
     for (dirs, meaning) in ROCKSDB_DIRS {
@@ -121,12 +132,12 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
     found.into_iter().filter(|(names, _)| !names.is_empty()).map(format_warning).collect()
 }
 
-/// The first timer that Java's wheel has left lying while its time went on.
+/// Returns the first timer message that Java's wheel did not enqueue although its clock kept advancing.
 fn first_timer_outside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset> {
     let range =
         Some(turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0))).filter(|range| range.min < range.max)?;
     let bytes = disk.read(&turn.config.store.config_dir().join("timercheck")).ok()?;
-    // A checkpoint of ours goes on behind Java's numbers.
+    // Only a checkpoint written by Java counts. One written by mqcontainer has more data after Java's fields.
     let (java, _) = TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
     let first = QueueOffset(java.master_queue_offset).max(range.min);
     let stored = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), first, ReadMode::Blocking).ok()??;

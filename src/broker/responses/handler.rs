@@ -1,15 +1,16 @@
-//! The one place where answers wait until what they promise is safe.
+//! The gate that holds responses until their result is durable.
 //!
 //! ```text
-//! After::Stored    place in the log: synced, held by slaves, committed --.
-//! After::Changed   a topic, a group, offsets -----------------------------+--> slaves have the tables --> the files have them --> Reply
-//! After::Nothing -----------------------------------------------------------------------------------------------------------------^
+//! Stored           commit log flushed, replicated or committed --.
+//! MetadataChanged  a topic, a group or offsets ------------------+--> slaves have the metadata --> file saved --> Reply
+//! Immediate ------------------------------------------------------------------------------------------------------^
 //! ```
 //!
-//! In a DLedger group a change of topics or groups is a place in the log too (`raft/tables.rs`), and nothing else is waited for.
+//! In a DLedger group, a topic or group change is itself a log record, and only its commit is awaited.
 //!
-//! A message waits for the tables because it may have made its topic: a slave that is promoted, or this broker after a crash, could not give out a message
-//! without its topic (Java: `createTopicInSendMessageMethod` persists before it stores).
+//! A send also waits for the topic table, because it may have created its topic. A promoted slave, or this broker after
+//! a crash, could not deliver a message without its topic (Java: `createTopicInSendMessageMethod` persists before it
+//! stores).
 
 use crate::config::Role;
 use crate::protocol::codes::response;
@@ -34,22 +35,22 @@ use crate::broker::responses;
 /// How long a producer waits for its message to be committed by a DLedger group (Java: `maxWaitAckTimeMs`).
 const COMMIT_TIMEOUT_MILLIS: i64 = 2_500;
 
-/// Slaves are waited for no longer when an operator changes a table: tools give up after 5 s (Java: `DefaultMQAdminExt`).
+/// The longest that an admin change waits for slaves. Admin tools time out after 5 s (Java: `DefaultMQAdminExt`).
 const METADATA_SYNC_TIMEOUT_MILLIS_MAX: i64 = 3_000;
 
-/// The log is safer than it was.
+/// An advance in the durability of the commit log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DurabilityAdvanced {
-    /// It is synced up to there.
+    /// The log is flushed up to this offset.
     Flushed(PhysicalOffset),
-    /// The DLedger group has committed it up to there.
+    /// The DLedger group has committed the log up to this offset.
     Committed(PhysicalOffset),
-    /// Followers have more of it.
+    /// Followers have acknowledged more of the log.
     Replicated,
 }
 
 impl Core {
-    /// Answers as soon as what the answer promises is safe.
+    /// Sends a response as soon as its gate is satisfied.
     pub(crate) fn respond(&mut self, to: RequestId, gated: GatedResponse, actions: &mut Vec<Action>) {
         let (GatedResponse { response, gate: after }, since) = (gated, self.turn.time.steady);
         match after {
@@ -73,7 +74,8 @@ impl Core {
         }
     }
 
-    /// The same for stored messages whose answer is not built yet. It stays so if there is nothing to wait for.
+    /// Like `respond`, for a send whose response is not built yet. It is passed on unbuilt if there is nothing to wait
+    /// for.
     pub(crate) fn respond_to_send(
         &mut self,
         to: RequestId,
@@ -106,7 +108,7 @@ impl Core {
         self.responses.waiters.push(durability, end, deadlines, replicated, waiting);
     }
 
-    /// Whoever has waited for that is answered.
+    /// Releases the responses whose required durability has now been reached.
     pub(crate) fn on_durability_advanced(&mut self, advance: DurabilityAdvanced, actions: &mut Vec<Action>) {
         let waiters = &mut self.responses.waiters;
         let reached = match advance {
@@ -115,8 +117,8 @@ impl Core {
             DurabilityAdvanced::Replicated if waiters.is_empty() => return,
             DurabilityAdvanced::Replicated => waiters.on_replicated(|replicas| self.ha.replicated_offset(replicas)),
         };
-        for AwaitingDurability { to, response, appended_at: since, is_best_effort: is_note } in reached {
-            if is_note {
+        for AwaitingDurability { to, response, appended_at: since, is_best_effort } in reached {
+            if is_best_effort {
                 actions.push(Action::Reply { to, response });
                 continue;
             }
@@ -125,15 +127,15 @@ impl Core {
         }
     }
 
-    /// Those whose log place was not safe in time are told so.
+    /// Responds to the requests whose records did not become durable in time.
     pub(crate) fn respond_to_timed_out(&mut self, actions: &mut Vec<Action>) {
         let steady = self.turn.time.steady;
-        for (timeout, AwaitingDurability { to, response, appended_at: since, is_best_effort: is_note }) in
+        for (timeout, AwaitingDurability { to, response, appended_at: since, is_best_effort }) in
             self.responses.waiters.expired(steady)
         {
             self.stats.record_put_latency_millis(steady.since(since));
             let response = match timeout {
-                DurabilityTimeout::Flush | DurabilityTimeout::Replicas if is_note => response,
+                DurabilityTimeout::Flush | DurabilityTimeout::Replicas if is_best_effort => response,
                 DurabilityTimeout::Flush => responses::flush_timed_out(response),
                 DurabilityTimeout::Replicas => responses::replicas_timed_out(response),
                 DurabilityTimeout::Commit => responses::commit_timed_out(response),
@@ -142,7 +144,7 @@ impl Core {
         }
     }
 
-    /// Nobody is left waiting for a flush that will not come.
+    /// Fails every response that is waiting for commit log durability.
     pub(crate) fn fail_waiters(&mut self, error: &Error, actions: &mut Vec<Action>) {
         for AwaitingDurability { to, appended_at: since, .. } in self.responses.waiters.drain() {
             self.stats.record_put_latency_millis(self.turn.time.steady.since(since));
@@ -150,7 +152,7 @@ impl Core {
         }
     }
 
-    /// Answers those who wait for slaves, for tables and for messages.
+    /// Releases slaves' metadata watches, responses that wait for slave sync, and suspended pulls.
     pub(crate) fn release_waiters(&mut self, actions: &mut Vec<Action>) {
         let (watches, unconfirmed) = self.responses.slave_sync.drain();
         actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
@@ -162,7 +164,7 @@ impl Core {
         }
     }
 
-    /// Answers when as many slaves as a message waits for have the tables of now.
+    /// Responds once enough slaves have the current metadata. The number required is based on that for messages.
     fn respond_when_slaves_synced(
         &mut self,
         change: ChangeKind,
@@ -191,15 +193,16 @@ impl Core {
         self.responses.slave_sync.wait(slaves, current, self.turn.time.steady.plus(timeout), (to, change, response));
     }
 
-    /// Slaves have more of the tables, or were waited for long enough.
+    /// Releases the responses whose metadata has reached enough slaves, or whose wait has timed out.
     pub(crate) fn release_synced_responses(&mut self, actions: &mut Vec<Action>) {
         for (is_synced, (to, change, response)) in self.responses.slave_sync.take_completed(self.turn.time.steady) {
             let response = match change {
                 ChangeKind::Message if !is_synced => topic_sync_timed_out(response),
-                // It is done, and tools take any other answer for a failure.
+                // Report success: the change is applied, and admin tools treat any other code as a failure.
                 ChangeKind::Metadata(file) if !is_synced => {
                     let (broker, file) = (&self.turn.identity, file.file_name());
-                    tracing::warn!(%broker, file, "changed here, but too few slaves have confirmed it in time: they copy it when they can");
+                    tracing::warn!(%broker, file, "metadata changed on this broker, but too few slaves confirmed it in time; they will sync \
+                         it later");
                     response
                 }
                 ChangeKind::Message | ChangeKind::Metadata(_) => response,
@@ -208,7 +211,7 @@ impl Core {
         }
     }
 
-    /// Answers when the tables are in their files: a change when it is on disk, or with the reason why it is not.
+    /// Responds once the relevant metadata file is saved. A metadata change gets an error response if the write fails.
     fn respond_when_persisted(
         &mut self,
         change: ChangeKind,
@@ -245,7 +248,7 @@ impl Core {
         }
     }
 
-    /// How often each table has changed.
+    /// Returns the change count of each table.
     pub(crate) fn revisions(&self) -> Revisions {
         // Members of a DLedger group have topics and groups from the log.
         let uses_slave_sync = self.ha.log.member.is_none();
@@ -257,7 +260,7 @@ impl Core {
         }
     }
 
-    /// When somebody has waited long enough.
+    /// Returns the earliest deadline of any waiting response or watch.
     pub(crate) fn next_response_deadline(&self) -> Option<Moment> {
         let (log, tables) =
             (self.responses.waiters.next_deadline(), self.responses.slave_sync.next_deadline(self.revisions()));
@@ -265,8 +268,8 @@ impl Core {
     }
 }
 
-/// Responds to a request that repeats one whose record is in the log, without an append. That record may not be safe yet, so the response waits until
-/// the whole log is.
+/// Responds to a request that repeats one whose record is in the log, without an append. That record may not be safe
+/// yet, so the response waits until the whole log is.
 pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Command, actions: &mut Vec<Action>) {
     let (turn, leadership) = (&core.turn, &core.ha);
     let end = turn.view.log_range().1;
@@ -285,7 +288,7 @@ pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Com
     core.respond(to, gated, actions);
 }
 
-/// How many slaves are to have the tables before such a change is answered.
+/// Returns how many slaves must have the metadata before this kind of change is acknowledged.
 fn required_slaves(turn: &Turn, change: ChangeKind) -> usize {
     let slaves = match turn.role {
         Role::SyncMaster => (turn.config.replication.in_sync as usize).saturating_sub(1),
@@ -294,12 +297,12 @@ fn required_slaves(turn: &Turn, change: ChangeKind) -> usize {
     slaves_required_for_metadata(turn, change == ChangeKind::Message).unwrap_or(slaves)
 }
 
-/// The message is stored; the slaves have not said that they have its topic.
+/// Turns a successful send into FLUSH_SLAVE_TIMEOUT: the message is stored, but too few slaves confirmed its topic.
 fn topic_sync_timed_out(command: Command) -> Command {
     if command.code != response::SUCCESS {
         return command;
     }
     let remark =
-        "stored, but too few slaves have confirmed the message's topic within slaveTimeout: they copy it when they can";
+        "stored, but too few slaves have confirmed the message's topic within slaveTimeout: they will sync it later";
     Command { code: response::FLUSH_SLAVE_TIMEOUT, remark: Some(remark.to_owned()), ..command }
 }

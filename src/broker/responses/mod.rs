@@ -21,106 +21,106 @@ use crate::broker::engine::request::RequestId;
 use slave_sync_waiters::SlaveSyncWaiters;
 use waiters::{Durability, DurabilityWaiters};
 
-/// An answer that waits for its message to be flushed.
+/// A response that waits for its record to be flushed, replicated or committed.
 #[derive(Debug)]
 pub struct AwaitingDurability {
-    /// Who waits.
+    /// The request to respond to.
     pub to: RequestId,
-    /// The answer when all is well.
+    /// The response to send on success.
     pub response: Command,
     /// When its message was appended.
     pub appended_at: Moment,
-    /// Of [`ResponseGate::BestEffort`].
+    /// Whether the gate is [`ResponseGate::BestEffort`].
     pub is_best_effort: bool,
 }
 
-/// An answer, and what it waits for.
+/// A response and the condition for sending it.
 #[derive(Debug)]
 pub struct GatedResponse {
-    /// What is said when all is well.
+    /// The response to send on success.
     pub response: Command,
-    /// After what.
+    /// The condition to wait for.
     pub gate: ResponseGate,
 }
 
-/// What an answer promises, and therefore waits for.
+/// The condition that must hold before a response is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponseGate {
-    /// Nothing.
+    /// The response is sent at once.
     Immediate,
-    /// Its messages are in the log before `end`.
+    /// The commit log must be durable up to `end`.
     Stored {
-        /// How safe they are to be.
+        /// The required durability.
         durability: Durability,
-        /// Their end.
+        /// The end offset of the appended messages.
         end: PhysicalOffset,
     },
-    /// What a consumer has got or finished is in the log before `end`. It is a success also when the sync or the slaves are late: the consumer
-    /// could do nothing about that, and would lose an attempt.
+    /// Like `Stored`, for the record of what a consumer received or acknowledged, but a flush or replication timeout
+    /// still yields success. The consumer could not act on such an error, and would lose a delivery attempt.
     BestEffort {
-        /// How safe it is to be.
+        /// The required durability.
         durability: Durability,
-        /// Its end.
+        /// The end offset of the appended record.
         end: PhysicalOffset,
     },
-    /// A table has changed.
+    /// The change to this metadata table must be durable.
     MetadataChanged(ConfigFile),
 }
 
 impl GatedResponse {
-    /// To a change of a table.
+    /// Creates a response that waits until a metadata change is durable.
     #[must_use]
     pub fn after_metadata_change(file: ConfigFile, response: Command) -> GatedResponse {
         GatedResponse { response, gate: ResponseGate::MetadataChanged(file) }
     }
 }
 
-/// One that waits for nothing.
+/// Creates a response that is sent at once.
 impl From<Command> for GatedResponse {
     fn from(response: Command) -> GatedResponse {
         GatedResponse { response, gate: ResponseGate::Immediate }
     }
 }
 
-/// What an answer is about, because of which it waits for tables to be safe.
+/// The reason why a response waits for metadata to become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// A change of this table itself.
+    /// The request changed this table.
     Metadata(ConfigFile),
     /// A message, which may have created its topic.
     Message,
 }
 
-/// An answer that waits for slaves to have a topic or group.
+/// A response that waits for slaves to have a topic or group.
 pub type AwaitingSlaveSync = (RequestId, ChangeKind, Command);
 
-/// All who wait.
+/// All responses that are being held back.
 #[derive(Debug)]
 pub struct PendingResponses {
-    /// For a place in the log to be synced, copied or committed.
+    /// Responses that wait for the commit log to be flushed, replicated or committed.
     pub waiters: DurabilityWaiters<AwaitingDurability>,
-    /// For slaves to have the tables.
+    /// Responses that wait for slaves to fetch metadata.
     pub slave_sync: SlaveSyncWaiters<RequestId, AwaitingSlaveSync>,
-    /// For a table to be in its file.
+    /// Responses that wait for a metadata file to be written.
     pub files: Persistence,
-    /// For the broker's own properties file.
+    /// Responses that wait for the broker's properties file to be written.
     pub config_file: ConfigFileWrites,
 }
 
-/// The answer when the flush did not come in time: the message is stored and stays visible.
+/// Returns the response for a flush timeout. The message is stored and stays visible.
 #[must_use]
 pub fn flush_timed_out(response: Command) -> Command {
     Command { code: response::FLUSH_DISK_TIMEOUT, ..response }
 }
 
-/// The answer when too few followers had the message in time: it is stored and stays visible.
+/// Returns the response for a replication timeout. The message is stored and stays visible.
 #[must_use]
 pub fn replicas_timed_out(response: Command) -> Command {
     Command { code: response::FLUSH_SLAVE_TIMEOUT, ..response }
 }
 
-/// The answer when the group has not committed the message in time: whether it ever does nobody knows. No FLUSH_SLAVE_TIMEOUT, which
-/// clients take for a success (Java: `DLedgerCommitLog`, WAIT_QUORUM_ACK_TIMEOUT).
+/// Returns the response for a DLedger commit timeout, after which the message may or may not be committed. It avoids
+/// FLUSH_SLAVE_TIMEOUT, which clients treat as success (Java: `DLedgerCommitLog`, WAIT_QUORUM_ACK_TIMEOUT).
 #[must_use]
 pub fn commit_timed_out(response: Command) -> Command {
     let remark =

@@ -1,23 +1,24 @@
-//! How far slaves have copied the tables that are not in the log.
+//! Tracking of the slaves' progress in syncing the metadata tables that are not in the commit log.
 //!
 //! ```text
-//! slave: "I have topics 7, groups 3, ..; tell me when that is no more all" --watch--> answered when a table has changed
-//! master: topic created -> topics 8 -> the watch is answered -> the slave fetches, and watches with topics 8
-//!                                       SYNC_MASTER: whoever created the topic is answered only now
+//! slave:  sends a watch (a long poll) with its revisions: topics 7, groups 3, ...; it completes when a table changes
+//! master: topic created -> topics 8 -> the watch completes -> the slave fetches the table and watches with topics 8
+//!                                      SYNC_MASTER: only now is the topic creation acknowledged
 //! ```
 //!
-//! Java's slaves ask once a minute; what changed since is lost when such a slave is promoted. A slave that does not watch (one
-//! of Java's) is waited for by nobody. Members of a DLedger group have topics and groups from their log and watch for offsets only.
+//! Java slaves poll once a minute, so later changes are lost when such a slave is promoted. They do not watch, and no
+//! response waits for them. DLedger members get topics and groups from their log and watch only for offsets.
 
 use std::collections::BTreeMap;
 
 use crate::protocol::ids::{BrokerId, Moment};
 
-/// Watches that may wait; a further one is answered at once.
+/// The maximum number of pending watches. Any further watch completes at once.
 const WATCHES_MAX: usize = 64;
-/// Offsets change all the time: a slave is told of them at most this often.
+/// The minimum interval between notifications of offset changes to a slave, since offsets change constantly.
 const OFFSET_NOTIFY_INTERVAL_MILLIS: i64 = 100;
-/// A slave that was not heard of for this long is waited for no more; it asks again every 10 s at the latest.
+/// Responses stop waiting for a slave that has been silent this long. A live slave renews its watch at least every 10
+/// s.
 const SLAVE_EXPIRY_MILLIS: i64 = 15_000;
 
 /// How often each table has changed.
@@ -52,7 +53,7 @@ struct Watch<K> {
 struct SlaveProgress {
     revisions: Revisions,
     last_contact: Moment,
-    /// When it was last told of a change.
+    /// The time at which the slave was last notified of a change.
     last_notified: Moment,
 }
 
@@ -64,13 +65,14 @@ struct SyncWaiter<T> {
     response: T,
 }
 
-/// The watches of slaves, and whoever waits for what they copy. `K` names a watch, `T` is an answer that waits.
+/// The slaves' watches and the responses that wait for slaves to sync. `K` identifies a watch, and `T` is a waiting
+/// response.
 #[derive(Debug)]
 pub struct SlaveSyncWaiters<K, T> {
     watches: Vec<Watch<K>>,
     slaves: BTreeMap<BrokerId, SlaveProgress>,
     waiters: Vec<SyncWaiter<T>>,
-    /// Under a Controller: the slaves that may be elected. No others are waited for.
+    /// In Controller mode, the slaves that may be elected master. Responses wait only for these.
     eligible: Option<Vec<BrokerId>>,
 }
 
@@ -81,7 +83,8 @@ impl<K, T> Default for SlaveSyncWaiters<K, T> {
 }
 
 impl<K: Copy, T> SlaveSyncWaiters<K, T> {
-    /// A slave has these tables and wants to know when there are others; `false` when it is to be answered at once.
+    /// Records a slave's revisions and registers its watch. Returns `false` if there are too many watches, in which
+    /// case the caller responds at once.
     pub fn watch(&mut self, now: Moment, key: K, slave: BrokerId, revisions: Revisions, deadline: Moment) -> bool {
         let known = self.slaves.entry(slave).or_insert(SlaveProgress {
             revisions,
@@ -96,7 +99,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         true
     }
 
-    /// The watches to answer, because of a change or because they have waited long enough.
+    /// Removes and returns the watches that are due because a table changed or their deadline passed.
     pub fn take_due_watches(&mut self, now: Moment, current: Revisions) -> Vec<K> {
         let mut due = Vec::new();
         let slaves = &mut self.slaves;
@@ -116,7 +119,8 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         due
     }
 
-    /// Whether so many slaves have these topics and groups; slaves that are not there are not counted on.
+    /// Returns whether `slaves` slaves have these topic and group revisions. If fewer are active, all active ones
+    /// suffice.
     #[must_use]
     pub fn is_synced(&self, now: Moment, slaves: usize, revisions: Revisions) -> bool {
         if slaves == 0 {
@@ -143,7 +147,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         eligible.extend(slaves);
     }
 
-    /// A slave of ours is about to watch: until then it counts as one that has nothing.
+    /// Registers an mqcontainer slave that is about to watch. Until it does, it counts as having no metadata.
     pub fn expect_watch(&mut self, now: Moment, slave: BrokerId) {
         if self.slaves.len() < WATCHES_MAX {
             self.slaves
@@ -165,18 +169,18 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         })
     }
 
-    /// The master is none any more: the answers that have waited in vain.
+    /// Removes and returns all waiting responses when this broker stops being the master.
     pub fn abandon(&mut self) -> Vec<T> {
         self.eligible = Some(Vec::new());
         std::mem::take(&mut self.waiters).into_iter().map(|waiting| waiting.response).collect()
     }
 
-    /// An answer that waits until so many slaves have these topics and groups.
+    /// Holds a response until `slaves` slaves have these topic and group revisions.
     pub fn wait(&mut self, slaves: usize, revisions: Revisions, deadline: Moment, waiting: T) {
         self.waiters.push(SyncWaiter { revisions, slaves, deadline, response: waiting });
     }
 
-    /// The answers that have waited enough, each with whether the slaves have what it waited for.
+    /// Removes and returns the finished waits, each with `true` if the slaves synced or `false` if it timed out.
     pub fn take_completed(&mut self, now: Moment) -> Vec<(bool, T)> {
         let (mut completed, mut remaining) = (Vec::new(), Vec::new());
         for waiting in std::mem::take(&mut self.waiters) {
@@ -191,13 +195,13 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         completed
     }
 
-    /// All that wait, when the broker stops: watches and answers.
+    /// Removes and returns all watches and waiting responses, for shutdown.
     pub fn drain(&mut self) -> (Vec<K>, Vec<T>) {
         let watches = std::mem::take(&mut self.watches).into_iter().map(|watch| watch.key).collect();
         (watches, std::mem::take(&mut self.waiters).into_iter().map(|waiting| waiting.response).collect())
     }
 
-    /// When there is something to do without any event.
+    /// Returns the next time at which a watch or a waiting response is due.
     #[must_use]
     pub fn next_deadline(&self, current: Revisions) -> Option<Moment> {
         let watch = |watch: &Watch<K>| match self.slaves.get(&watch.slave) {
@@ -243,7 +247,7 @@ mod tests {
     #[test]
     fn topic_creation_waits_only_for_active_slaves() {
         let mut waiters: SlaveSyncWaiters<u32, char> = SlaveSyncWaiters::default();
-        assert!(waiters.is_synced(Moment(0), 1, revisions_at(5, 0)), "nobody is there");
+        assert!(waiters.is_synced(Moment(0), 1, revisions_at(5, 0)), "there is no slave to wait for");
         waiters.watch(Moment(0), 1, BrokerId(1), revisions_at(4, 0), Moment(10_000));
         waiters.watch(Moment(0), 2, BrokerId(2), revisions_at(4, 0), Moment(10_000));
         assert!(!waiters.is_synced(Moment(0), 1, revisions_at(5, 0)));
@@ -254,7 +258,7 @@ mod tests {
         waiters.watch(Moment(2), 3, BrokerId(2), revisions_at(5, 0), Moment(10_002));
         assert_eq!(waiters.take_completed(Moment(2)), [(true, 'a')]);
         assert_eq!(waiters.take_completed(Moment(3_000)), [(false, 'b')]);
-        // The other one is away for too long.
+        // Slave 1 expires after 15 s of silence.
         assert!(!waiters.is_synced(Moment(14_999), 2, revisions_at(5, 0)));
         assert!(waiters.is_synced(Moment(15_000), 2, revisions_at(5, 0)));
     }

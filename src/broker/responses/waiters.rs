@@ -1,27 +1,27 @@
-//! Answers that wait until their messages are safe: on disk (SYNC_FLUSH), with enough replicas (SYNC_MASTER), both, or committed by a DLedger
-//! group.
+//! Responses that wait until their messages are flushed (SYNC_FLUSH), replicated (SYNC_MASTER), both, or committed by a
+//! DLedger group. There is one queue, called a lane, for each durability requirement.
 //!
 //! ```text
-//! lane {flush, 0 replicas}   end 10 .. 20 .. 30     flushed 25: 10 and 20 are answered
-//! lane {flush, 1 replica}    end 12 .. 22           held by 1: 15: 12 is answered
+//! lane {flush, 0 replicas}   end 10 .. 20 .. 30     flushed to 25: 10 and 20 are released
+//! lane {flush, 1 replica}    end 12 .. 22           also replicated to 15: 12 is released
 //! ```
 //!
-//! Appends come in log order, so each lane is in order of its ends. A waiter is answered exactly once: with its answer when all it
-//! waits for is reached, or as late at its deadline (the message is stored and stays visible then, as in Java). Lanes do not
-//! wait for each other, and a late waiter holds up nobody behind it (in Java's `GroupTransferService` it does).
+//! Appends arrive in log order, so each lane is sorted by end offset. A waiter is released exactly once: when its
+//! requirement is met, or with a timeout at its deadline (the message then stays stored and visible, as in Java). Lanes
+//! are independent, and a late waiter does not block those behind it, unlike in Java's `GroupTransferService`.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// What a waiter waits for.
+/// The durability that a record must reach before its response is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Durability {
-    /// Its bytes are on this broker's disk.
+    /// Whether the record must be flushed to this broker's disk.
     pub flush: bool,
-    /// So many followers hold its bytes.
+    /// The number of followers that must have the record.
     pub replicas: usize,
-    /// Its group has committed its bytes.
+    /// Whether the DLedger group must have committed the record.
     pub commit: bool,
 }
 
@@ -33,25 +33,25 @@ impl Durability {
     }
 }
 
-/// Until when a waiter waits for each of them.
+/// The deadline for each part of a durability requirement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {
     /// `syncFlushTimeout`.
     pub flush: Moment,
     /// `slaveTimeout`.
     pub replicas: Moment,
-    /// The longest a DLedger group may take.
+    /// The deadline for the DLedger commit.
     pub commit: Moment,
 }
 
-/// What did not come in time.
+/// The part of a durability requirement that timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DurabilityTimeout {
-    /// The sync.
+    /// The flush timed out.
     Flush,
-    /// The followers; in Java their status is told when both are late.
+    /// Replication timed out. As in Java, this is reported if the flush timed out too.
     Replicas,
-    /// The group: whether it ever commits the message nobody knows.
+    /// The DLedger commit timed out. The message may still be committed later.
     Commit,
 }
 
@@ -65,11 +65,11 @@ struct Waiter<T> {
 #[derive(Debug)]
 struct Lane<T> {
     queue: VecDeque<Waiter<T>>,
-    /// Up to where enough followers hold the log.
+    /// The offset up to which the required number of followers have the log.
     replicated: PhysicalOffset,
 }
 
-/// Whoever waits for its messages to be safe.
+/// The responses that wait for their messages to become durable.
 #[derive(Debug)]
 pub struct DurabilityWaiters<T> {
     lanes: BTreeMap<Durability, Lane<T>>,
@@ -84,7 +84,8 @@ impl<T> Default for DurabilityWaiters<T> {
 }
 
 impl<T> DurabilityWaiters<T> {
-    /// Waits for everything below `end`; `held` is up to where so many followers hold the log now.
+    /// Holds a response until the log is durable up to `end`. `replicated` is the offset that the required number of
+    /// followers have now.
     pub fn push(
         &mut self,
         durability: Durability,
@@ -93,20 +94,20 @@ impl<T> DurabilityWaiters<T> {
         replicated: PhysicalOffset,
         response: T,
     ) {
-        assert!(!durability.is_immediate(), "whoever waits for nothing is answered");
+        assert!(!durability.is_immediate(), "a response that requires no durability must not be queued");
         let lane = self.lanes.entry(durability).or_insert_with(|| Lane { queue: VecDeque::new(), replicated });
         lane.replicated = replicated;
         assert!(lane.queue.back().is_none_or(|last| last.end <= end), "appends come in log order");
         lane.queue.push_back(Waiter { end, deadlines, response });
     }
 
-    /// The log is flushed up to here; those who have waited for that.
+    /// Records the flushed offset and returns the responses that this releases.
     pub fn flushed(&mut self, flushed: PhysicalOffset) -> Vec<T> {
         self.flushed = flushed;
         self.take_satisfied()
     }
 
-    /// The group has committed the log up to here; those who have waited for that.
+    /// Records the DLedger commit offset and returns the responses that this releases.
     pub fn committed(&mut self, committed: PhysicalOffset) -> Vec<T> {
         self.committed = committed;
         self.take_satisfied()
@@ -118,7 +119,8 @@ impl<T> DurabilityWaiters<T> {
         end <= self.committed
     }
 
-    /// Followers hold more, or less, than before: up to where so many of them do. Those who have waited for that.
+    /// Updates replication progress, which may also move back, and returns the responses that this releases.
+    /// `replicated_offset(n)` is the offset that `n` followers have.
     pub fn on_replicated(&mut self, replicated_offset: impl Fn(usize) -> PhysicalOffset) -> Vec<T> {
         for (durability, lane) in &mut self.lanes {
             lane.replicated = replicated_offset(durability.replicas);
@@ -142,9 +144,10 @@ impl<T> DurabilityWaiters<T> {
         satisfied
     }
 
-    /// Those whose deadline has passed, and what they missed.
+    /// Removes and returns the waiters whose deadline has passed, each with the kind of timeout.
     ///
-    /// Deadlines are in queue order but for a wall clock that jumps back; then they are answered late, not lost.
+    /// Deadlines are normally in queue order. If they are not, for example after a clock jump, a waiter times out late
+    /// but is not lost.
     pub fn expired(&mut self, now: Moment) -> Vec<(DurabilityTimeout, T)> {
         let mut timed_out = Vec::new();
         if self.next_deadline().is_none_or(|deadline| now < deadline) {
@@ -174,13 +177,13 @@ impl<T> DurabilityWaiters<T> {
         timed_out
     }
 
-    /// All of them, when the store has failed or the broker stops.
+    /// Removes and returns all responses, when the store has failed or the broker stops.
     pub fn drain(&mut self) -> Vec<T> {
         let lanes = std::mem::take(&mut self.lanes);
         lanes.into_values().flat_map(|lane| lane.queue).map(|waiter| waiter.response).collect()
     }
 
-    /// When the next one has waited long enough.
+    /// Returns the time of the next timeout.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         let deadlines = self.lanes.iter().flat_map(|(durability, lane)| {
@@ -197,13 +200,13 @@ impl<T> DurabilityWaiters<T> {
         deadlines.flatten().min()
     }
 
-    /// How many wait.
+    /// Returns the number of waiting responses.
     #[must_use]
     pub fn len(&self) -> usize {
         self.lanes.values().map(|lane| lane.queue.len()).sum()
     }
 
-    /// Whether nobody waits.
+    /// Returns whether no response is waiting.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -1,4 +1,5 @@
-//! A message that was accepted can be retried, delivered and dead-lettered, whatever its size and the broker's state.
+//! Tests that an accepted message can be retried, delivered and dead-lettered, whatever its size and the broker's
+//! state.
 
 use crate::broker::testing::messages::{bench, bodies, messages, property, send, update_topic, wait};
 use crate::broker::testing::{Bench, send_fields};
@@ -9,7 +10,7 @@ use crate::protocol::properties::{self, key};
 const DEAD_LETTER_LEVEL: &str = "-1";
 const NEXT_LEVEL: &str = "0";
 
-/// Returns the first message of the log for group `g`; the response code.
+/// Sends back the first message of the commit log for group `g`, and returns the response code.
 fn send_back(bench: &mut Bench, level: &str) -> i32 {
     bench.ask(request::CONSUMER_SEND_MSG_BACK, &[("offset", "0"), ("group", "g"), ("delayLevel", level)], "").code
 }
@@ -61,7 +62,11 @@ fn a_message_with_full_properties_is_retried_and_becomes_a_dead_letter() {
         bench.create_topic(topic);
         let value = send_with_full_properties(&mut bench, topic, spare, &[]);
         assert_eq!([NEXT_LEVEL, DEAD_LETTER_LEVEL].map(|level| send_back(&mut bench, level)), [0, 0]);
-        assert_eq!(bodies(&bench, "%RETRY%g").is_empty(), spare == 40, "only that one has room for its delay");
+        assert_eq!(
+            bodies(&bench, "%RETRY%g").is_empty(),
+            spare == 40,
+            "only the message with 40 spare bytes has space for the delay properties"
+        );
         wait(&mut bench, 10);
         for copy in ["%RETRY%g", "%DLQ%g"].map(|topic| messages(&bench, topic).remove(0)) {
             assert_eq!(property(&copy, "v"), Some(&*value));

@@ -1,4 +1,4 @@
-//! The only door to a broker.
+//! The handle through which all requests and control messages reach a broker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,7 +25,7 @@ use crate::broker::metrics::snapshot::{SnapshotChunk, SnapshotCursor};
 use crate::broker::metrics::stages::StageMetrics;
 use crate::broker::send::handler::fast_path::PlainSend;
 
-/// A broker as others see it; a clone is another handle on the same broker.
+/// A handle to a running broker. Clones refer to the same broker.
 #[derive(Clone)]
 pub struct Handle {
     identity: Arc<BrokerIdentity>,
@@ -41,7 +41,7 @@ pub struct Handle {
     pub(crate) collector: Arc<MetricsCollector>,
 }
 
-/// A request in the mailbox, with what its connection's task could do for it.
+/// A request in the mailbox, with the fast-path preparation done by its connection's task.
 pub(crate) struct MailboxRequest {
     pub(crate) request: Request,
     pub(crate) fast_path: Option<Box<PlainSend>>,
@@ -49,45 +49,46 @@ pub(crate) struct MailboxRequest {
 
 /// A broker that has just been started.
 pub struct StartedBroker {
-    /// The door.
+    /// The handle to the broker.
     pub handle: Handle,
-    /// Messages that its queues hold.
+    /// The number of messages retained in its non-system topics.
     pub messages: i64,
     /// The topics to register and the configuration in force, again after every change.
     pub registrations: tokio::sync::watch::Receiver<RegistrationInfo>,
-    /// It is a master that began with nothing: whoever else has its name may have an older copy.
+    /// Whether it is a master that started with an empty store, so that other brokers of its name may hold earlier
+    /// data.
     pub checks_for_replicas: bool,
-    /// Whether it takes part in its group yet: only then it is registered.
+    /// Whether it is online or pre-online. It is registered with NameServers only when online.
     pub presence: tokio::sync::watch::Receiver<Presence>,
-    /// What a member of a DLedger group is now; `None` for any other broker.
+    /// The current status of a DLedger member; `None` for any other broker.
     pub raft_status: tokio::sync::watch::Receiver<Option<RaftStatus>>,
-    /// Whether its log follows another one now.
+    /// Whether it is currently replicating from another broker.
     pub is_following: tokio::sync::watch::Receiver<bool>,
-    /// Where slaves of the same process find its log.
+    /// The link through which slaves in the same process replicate from it.
     pub local_link: LocalLink,
-    /// The tasks of its links to the other members of its group; they end with the broker, the port of the log with them.
+    /// Its replication tasks. They end with the broker, which also closes the HA port.
     pub replication_tasks: Tasks,
-    /// Ends when the broker does.
+    /// Completes when the broker's actor ends.
     pub join_handle: tokio::task::JoinHandle<Result<Exit, Panicked>>,
 }
 
 /// How a broker ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// It was asked to; everything is on disk.
+    /// The broker shut down on request, and everything is on disk.
     Stopped,
-    /// It could not go on; the reason.
+    /// The broker failed for the given reason.
     Failed(String),
 }
 
-/// What the container asks of a broker.
+/// A control message from the container to a broker.
 pub(crate) enum Control {
     Stop(oneshot::Sender<()>),
-    /// Before a stop.
+    /// Hands over the master role before a shutdown.
     HandOver(oneshot::Sender<()>),
-    /// For its figures as a whole.
+    /// Requests the broker-wide metrics.
     Snapshot(oneshot::Sender<SnapshotStart>),
-    /// For those of topics and groups, piece by piece.
+    /// Requests the next chunk of per-topic and per-group metrics.
     NextMetricsChunk(SnapshotCursor, oneshot::Sender<(SnapshotChunk, Option<SnapshotCursor>)>),
     ConnectionClosed(Connection),
 }
@@ -121,12 +122,12 @@ impl Handle {
         }
     }
 
-    /// Another member of its DLedger group says something. Without room it is dropped: it will be said again.
+    /// Delivers a Raft message from another DLedger member. If the queue is full, it is dropped and Raft resends it.
     pub fn deliver_raft_message(&self, from: MemberId, message: raft::Message) {
         let _dropped = self.raft_events.try_send(raft::Event::Message { from, message });
     }
 
-    /// The process of another member has ended for certain; told in order with its messages.
+    /// Reports that another member's process has definitely ended. The report is ordered after that member's messages.
     pub fn report_member_exit(&self, member: MemberId) {
         let _dropped = self.raft_events.try_send(raft::Event::ProcessEnded { member });
     }
@@ -137,17 +138,18 @@ impl Handle {
         &self.identity
     }
 
-    /// Stops the broker in order: no more requests, held pulls answered, everything written and synced, lock given back.
-    /// Returns when that is done, at once when it has ended already.
+    /// Shuts the broker down gracefully: stops accepting requests, responds to suspended pulls, flushes everything and
+    /// releases the store lock. Returns when that is done, or at once if the broker has already ended.
     pub async fn stop(&self) {
         let (done, stopped) = oneshot::channel();
         if self.send_control.send(Control::Stop(done)).await.is_ok() {
-            // An error means that the broker ended before it answered, which is what was asked for.
+            // An error means that the broker has already ended, which is the desired result.
             let _ended = stopped.await;
         }
     }
 
-    /// Has the master under a Controller make way for another one; returns when that is elected, or was waited for long enough.
+    /// Asks a master in Controller mode to hand over its role. Returns when a successor is elected or the wait times
+    /// out.
     pub async fn hand_over(&self) {
         let (done, handed_over) = oneshot::channel();
         if self.replica_status().is_some() && self.send_control.send(Control::HandOver(done)).await.is_ok() {
@@ -155,24 +157,24 @@ impl Handle {
         }
     }
 
-    /// What a broker under a Controller is now.
+    /// Returns the broker's status in Controller mode, or `None` in other modes.
     #[must_use]
     pub fn replica_status(&self) -> Option<ReplicaStatus> {
         self.replica_status.borrow().clone()
     }
 
-    /// Asks its owner task for something; `None` when it has ended.
+    /// Sends a control message to the actor. Returns `None` if the actor has ended.
     pub(crate) async fn send_control(&self, control: Control) -> Option<()> {
         self.send_control.send(control).await.ok()
     }
 
-    /// How far it is behind the broker that it copies; none of a broker that copies nobody.
+    /// Returns how far this broker is behind its upstream, or `None` if it does not replicate from another broker.
     #[must_use]
     pub fn replication_status(&self) -> Option<CatchUpStatus> {
         *self.replication_status.borrow()
     }
 
-    /// How long its stages take.
+    /// Returns the latency metrics of the request processing stages.
     #[must_use]
     pub fn stages(&self) -> &StageMetrics {
         &self.stages
@@ -220,7 +222,7 @@ impl Service for Handle {
 
     fn closed(&self, connection: &Connection) {
         if let Err(TrySendError::Full(_)) = self.send_control.try_send(Control::ConnectionClosed(connection.clone())) {
-            // The broker looks at all its connections then.
+            // The flag makes the actor check all its connections instead.
             self.missed_closes.store(true, Ordering::Release);
         }
     }

@@ -1,7 +1,9 @@
-//! Tasks that read the store for one request each, beside the actor. What takes only a moment the actor may read itself.
+//! Reader tasks, each of which reads the store for one request outside the actor. The actor may do very small reads
+//! itself.
 //!
-//! A read is tried with what the page cache holds; only if that does not suffice it waits for a thread of the I/O pool.
-//! At most [`COLD_READS_MAX`] times its `io_weight` reads of one broker wait for the disk at a time; more queue up here, not in the pool.
+//! A read is first tried from the page cache, and moves to the I/O pool only if it would block. At most
+//! [`COLD_READS_MAX`] times `io_weight` reads of one broker wait for the disk at a time. Further reads queue here, not
+//! in the pool.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -30,32 +32,33 @@ use crate::broker::scheduled::delay::levels::queue_of;
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::PhysicalOffset;
 
-/// Reads of one broker that may wait for the disk at a time.
+/// The maximum number of concurrent disk reads of one broker, per unit of `io_weight`.
 pub const COLD_READS_MAX: usize = 16;
 
-/// Bytes of one pull at most, beside the store's own limits (Java: `MAX_PULL_MSG_SIZE` is 128 MiB; a frame is 16 MiB).
+/// The maximum size of a pull's messages, in addition to the store's limits (Java: `MAX_PULL_MSG_SIZE` is 128 MiB; a
+/// frame is 16 MiB).
 const PULL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Answered pulls that wait for the actor's next turn at most; it is woken for more.
+/// The maximum number of completed pulls buffered for the actor's next turn. Any further one wakes the actor.
 const COMPLETED_PULLS_MAX: usize = 1024;
 
-/// Units of a delay level that are read at a time.
+/// The maximum number of entries in one read of a delay level.
 const DELAYED_ENTRIES_MAX: i64 = 64;
 
-/// A queue with no more messages for a pull is read without a task of its own.
+/// A pull is read inline, without its own task, only if at most this many messages are left in its queue.
 const INLINE_READ_MESSAGES_MAX: i64 = 4;
 
-/// What became of a pull that was to be read at once.
+/// The result of trying to read a pull inline.
 pub(crate) enum InlineRead {
-    /// Messages: the answer with them, and what the core hears.
+    /// Messages were found. Holds the response and the report for the core.
     Found { slot: ReplySlot, response: Command, pulled: PullCompleted },
-    /// Nothing, for the core to hear.
+    /// No messages were found. Holds the report for the core.
     Empty(Inbound),
-    /// A task reads and answers.
+    /// A reader task will read and respond.
     Deferred,
 }
 
-/// Starts reads.
+/// Spawns reader tasks for one broker.
 #[derive(Clone)]
 pub(crate) struct Readers {
     view: View,
@@ -63,7 +66,7 @@ pub(crate) struct Readers {
     io_share: PoolShare,
     cold_read_permits: Arc<Semaphore>,
     results: Sender<Inbound>,
-    /// Answered pulls that the actor has not heard of: it is not woken for figures.
+    /// Completed pulls not yet reported to the actor. They only update statistics, so they do not wake it.
     completed_pulls: Arc<Mutex<Vec<PullCompleted>>>,
     owner: Arc<str>,
 }
@@ -80,12 +83,13 @@ impl Readers {
         Readers { view, tasks, io_share, cold_read_permits, results, completed_pulls: pulled, owner }
     }
 
-    /// The pulls that were answered since the last call; `pulled` must be empty.
+    /// Moves the pulls completed since the last call into `pulled`, which must be empty.
     pub(super) fn take_completed_pulls(&self, pulled: &mut Vec<PullCompleted>) {
         std::mem::swap(&mut *self.completed_pulls.lock().unwrap_or_else(PoisonError::into_inner), pulled);
     }
 
-    /// Leaves word of a pull that is answered for the actor's next turn, which comes with the consumer's next request or within a second.
+    /// Buffers a completed pull for the actor's next turn, which comes with the consumer's next request or within a
+    /// second.
     async fn record_completed_pull(&self, pulled: PullCompleted) {
         let excess = {
             let mut waiting = self.completed_pulls.lock().unwrap_or_else(PoisonError::into_inner);
@@ -98,7 +102,8 @@ impl Readers {
         self.report(Inbound::Event(Event::PullCompleted(excess))).await;
     }
 
-    /// Reads for a pull on the caller's thread when that takes a moment: few messages that are in memory, for a peer that has room.
+    /// Reads a pull on the caller's thread if it needs only a few cached messages and its connection has outbound
+    /// capacity. Otherwise spawns a reader.
     pub(super) fn try_pull_inline(&self, pull: Box<Pull>, mut slot: ReplySlot) -> InlineRead {
         let end = self.view.queue_range(&pull.topic, pull.queue).max;
         // One message may wake any number of filtering pulls, and each has a budget of its own.
@@ -117,7 +122,7 @@ impl Readers {
         InlineRead::Deferred
     }
 
-    /// Reads for a pull; messages are answered from here.
+    /// Spawns a reader for a pull. If it finds messages, it responds directly.
     pub(crate) fn pull(&self, pull: Box<Pull>, mut slot: ReplySlot) {
         let readers = self.clone();
         self.spawn(async move {
@@ -141,7 +146,7 @@ impl Readers {
         });
     }
 
-    /// Runs a lookup and answers.
+    /// Spawns a reader that runs a query and responds.
     pub(crate) fn query(&self, query: Box<Query>, mut slot: ReplySlot) {
         let readers = self.clone();
         self.spawn(async move {
@@ -163,7 +168,7 @@ impl Readers {
         });
     }
 
-    /// Reads the next units of a delay level.
+    /// Reads the next entries of a delay level.
     pub(crate) fn read_delayed(&self, level: usize, from: QueueOffset) {
         let readers = self.clone();
         self.spawn(async move {
@@ -173,7 +178,7 @@ impl Readers {
         });
     }
 
-    /// Reads for a part of the broker.
+    /// Runs a feature's scan and reports its event.
     pub(crate) fn scan(&self, scan: Arc<dyn Scan>) {
         let readers = self.clone();
         self.spawn(async move {
@@ -182,7 +187,7 @@ impl Readers {
         });
     }
 
-    /// Reads messages for responses when their connections have room. A connection may bring its permit along.
+    /// Runs a scan once all its recipients have outbound capacity. A recipient may already hold a permit.
     pub(super) fn scan_for(&self, scan: Arc<dyn Scan>, recipients: Vec<(Connection, Option<ReadPermit>)>) {
         let readers = self.clone();
         self.spawn(async move {
@@ -221,7 +226,7 @@ impl Readers {
         event.unwrap_or_else(|error| scan.failure_event(error.to_string()))
     }
 
-    /// Says when more may be read for a peer.
+    /// Notifies the actor when a connection has outbound capacity again.
     pub(super) fn await_capacity(&self, connection: Connection) {
         let results = self.results.clone();
         self.spawn(async move {
@@ -230,7 +235,7 @@ impl Readers {
         });
     }
 
-    /// Finds the offsets of a time.
+    /// Looks up the offsets for a timestamp and reports them to the core.
     pub(super) fn find_offsets(&self, search: Box<OffsetSearch>) {
         let readers = self.clone();
         self.spawn(async move {
@@ -252,7 +257,7 @@ impl Readers {
         }
     }
 
-    /// Reads from the page cache, or where waiting is allowed.
+    /// Tries a read from the page cache, and repeats it on the I/O pool if it would block.
     async fn read<T, F>(&self, read: F) -> Result<T, Error>
     where
         T: Send + 'static,
@@ -264,12 +269,11 @@ impl Readers {
         }
     }
 
-    /// The store.
     pub(crate) fn view(&self) -> &View {
         &self.view
     }
 
-    /// Reads where waiting is allowed.
+    /// Runs a blocking read on the I/O pool.
     pub(crate) async fn read_cold<T, F>(&self, read: F) -> Result<T, Error>
     where
         T: Send + 'static,
@@ -283,18 +287,18 @@ impl Readers {
         result.map_err(|error| Error::Read { reason: error.to_string() })
     }
 
-    /// Tells the actor; when it has ended nobody wants to know.
+    /// Sends a result to the actor, or drops it if the actor has ended.
     async fn report(&self, inbound: Inbound) {
         let _ended = self.results.send(inbound).await;
     }
 
     fn spawn(&self, read: impl Future<Output = ()> + Send + 'static) {
-        // The reader reports to the actor; nobody joins it.
+        // The task is detached, because it delivers its own result.
         drop(self.tasks.spawn(TaskKind::Read, &self.owner, read));
     }
 }
 
-/// What the core hears of messages that were found, and the answer with them.
+/// Builds the report for the core and the response for a pull that found messages.
 fn build_pull_response(pull: &Pull, batch: ReadBatch) -> (PullCompleted, Command) {
     let (topic, group) = (Arc::clone(&pull.topic), Arc::clone(&pull.group));
     let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
@@ -328,7 +332,8 @@ fn read_subscribed(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<Read
     view.read_batch(&request, read_mode)
 }
 
-/// The next messages of a delay level, with those that are gone: a place that damage has emptied must not stop the level.
+/// Reads the next entries of a delay level, including those whose record is missing, so that a corrupt record cannot
+/// block the level.
 ///
 /// # Errors
 /// [`ReadError`].
@@ -350,14 +355,14 @@ pub fn read_delayed_entries(
             Some(entry) => entry.physical < view.log_range().0,
             None => offset < view.queue_range(topic_name::SCHEDULE, queue).min,
         };
-        let is_damaged = record.is_none() && !has_expired();
+        let is_corrupt = record.is_none() && !has_expired();
         let due = Millis(entry.map_or(0, |entry| entry.tags_code));
         let position = entry.map(|entry| entry.physical).filter(|position| expiring.is_some_and(|end| *position < end));
         if let (Some(position), None) = (position, &copied) {
             copied = Some(find_copied_originals(view, level, position, read_mode)?);
         }
         let is_copied = position.zip(copied.as_ref()).map(|(position, copied)| copied.contains(&position));
-        entries.push(DelayedEntry { offset, due, record, is_corrupt: is_damaged, is_copied_forward: is_copied });
+        entries.push(DelayedEntry { offset, due, record, is_corrupt, is_copied_forward: is_copied });
     }
     Ok(entries)
 }

@@ -1,4 +1,5 @@
-//! The tasks of a broker's links: they bring the log and the tables of whom it follows, and give its log to who follows it.
+//! A broker's replication tasks. They fetch the commit log and metadata from its upstream, and serve its commit log to
+//! followers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,22 +24,22 @@ use crate::replication::link::tcp::Listener;
 use crate::replication::sender::{LinkOptions, LogState};
 use crate::store::View;
 
-/// What all of them need.
+/// The shared inputs for spawning the replication tasks.
 pub(crate) struct ReplicationTasks<'a> {
     pub(crate) config: &'a Broker,
-    /// As what it begins.
+    /// The broker's initial role and id.
     pub(crate) role: (Role, BrokerId),
     pub(crate) owner: &'a Arc<str>,
-    /// Its tasks end with the broker.
+    /// An environment whose tasks end with the broker.
     pub(crate) env: &'a Env,
-    /// The log, as the actor says.
+    /// The log state that the actor publishes.
     pub(crate) log: watch::Receiver<LogState>,
-    /// The actor.
+    /// The channel for link events to the actor.
     pub(crate) incoming: Sender<LinkEvent>,
 }
 
 impl ReplicationTasks<'_> {
-    /// Copies the tables of the master, wherever it is.
+    /// On a slave, spawns the task that syncs metadata from the current master.
     pub(super) fn spawn_slave_sync(
         &self,
         client: Client,
@@ -58,7 +59,8 @@ impl ReplicationTasks<'_> {
         }
     }
 
-    /// Learns how far the master is. Members of a DLedger group hear that from their leader.
+    /// On a slave, spawns the task that polls the master's offset. DLedger members get that offset from their leader
+    /// instead.
     pub(super) fn spawn_master_poller(
         &self,
         client: Client,
@@ -71,7 +73,8 @@ impl ReplicationTasks<'_> {
         }
     }
 
-    /// Copies the log: a member of a DLedger group that of its leader, a slave that of its master, a master that joins what it lacks.
+    /// Spawns the task that replicates the commit log: from the elected leader, from a slave's master, or, for a
+    /// pre-online master, from a replica that is ahead.
     pub(crate) fn spawn_log_follower(
         &self,
         leader: watch::Receiver<LeaderEndpoint>,
@@ -100,7 +103,7 @@ impl ReplicationTasks<'_> {
         }
     }
 
-    /// Gives the log to followers: where those of this process ask for it.
+    /// Spawns the task that serves the commit log to followers, and returns the link for followers in this process.
     pub(super) fn spawn_log_server(self, log: (View, PoolShare), listener: Listener) -> LocalLink {
         let (local_link, calls) = LocalLink::new();
         let request_address = SocketAddr::new(self.config.addresses.client, self.config.ports.main);
@@ -111,7 +114,7 @@ impl ReplicationTasks<'_> {
     }
 }
 
-/// How the links of a broker behave.
+/// Derives the options of replication links from a broker's configuration.
 #[must_use]
 pub fn link_options(config: &Broker) -> LinkOptions {
     let options = &config.replication;

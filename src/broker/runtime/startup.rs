@@ -1,4 +1,4 @@
-//! Starting a broker: store and files are read on the I/O pool, then the actor begins.
+//! Broker startup: opens the store and metadata files on the I/O pool, then spawns the actor.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,19 +45,21 @@ use crate::broker::metadata::handler::load::{restore_lost_tables, unreadable_err
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metrics::stages::StageMetrics;
 
-/// Control messages that may wait: snapshots, stops, closed connections. Of further closed ones the broker finds out by itself.
+/// The capacity of the control queue (snapshots, stops, closed connections). If close notifications overflow it, the
+/// actor checks all connections.
 const CONTROL_LIMIT: usize = 256;
 
-/// Results of readers and jobs that may wait.
+/// The capacity of the queue of results from readers and jobs.
 const RESULTS_LIMIT: usize = 4_096;
 
-/// Frames and reports that may wait for the broker; a frame has `haTransferBatchSize` bytes.
+/// The capacity of the queue of replication link events. A frame holds up to `haTransferBatchSize` bytes.
 const INCOMING_LIMIT: usize = 256;
 
-/// What other members of a DLedger group have said and the broker has not heard yet.
+/// The capacity of the queue of incoming Raft events.
 const RAFT_EVENTS_LIMIT: usize = 256;
 
-/// Jobs of one broker that wait or run in the pool: store, files, cold reads.
+/// The maximum number of a broker's queued or running I/O pool jobs (store, files, cold reads), per unit of
+/// `io_weight`.
 const POOL_JOBS_MAX: usize = 64;
 
 /// Why a broker did not start.
@@ -68,10 +70,11 @@ pub enum StartError {
     Store(#[from] store::Error),
     /// A configuration file cannot be read; neither can its `.bak`.
     #[error(
-        "{folder}/{file} cannot be read ({reason}), and neither can its .bak; restore it, or remove both to start without it"
+        "{folder}/{file} cannot be read ({reason}), and neither can its .bak; restore it, or remove both to start \
+         without it"
     )]
     File {
-        /// The folder.
+        /// The directory.
         folder: String,
         /// The file.
         file: &'static str,
@@ -83,38 +86,39 @@ pub enum StartError {
     Epochs {
         /// The file.
         path: String,
-        /// What is wrong.
+        /// The error.
         reason: String,
     },
     /// The changes of topics and groups in the log of a member cannot be read.
     #[error("the changes of topics and groups in the log cannot be read: {0:?}")]
     MetadataChanges(store::ReadError),
-    /// A member of a DLedger group does not know what it has promised.
+    /// A state file, such as a DLedger member's term and vote, cannot be read or written.
     #[error(transparent)]
     RaftState(#[from] StateFileError),
-    /// The I/O pool did not run the start.
+    /// The I/O pool rejected the job that opens the store.
     #[error("the i/o pool did not open the store: {0}")]
     Pool(#[from] crate::env::PoolFull),
 }
 
-/// Gives the addresses of the NameServers, those that answer first.
+/// Returns the NameServer addresses, with responsive ones first.
 pub type NameServers = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// How a broker meets the other members of its group.
+/// The channels through which a broker communicates with other brokers.
 pub struct PeerChannels {
-    /// Where they connect for the log.
+    /// The listener for replication connections.
     pub listener: Listener,
-    /// By which a slave calls its master.
+    /// The client for requests to other brokers, such as a slave's master.
     pub client: Client,
-    /// Where a slave finds its master: what the container knows, and what a master that comes back says itself (906).
+    /// The address of a slave's master. It is set by the container, or by a returning master through
+    /// EXCHANGE_BROKER_HA_INFO (906).
     pub upstream: Arc<watch::Sender<Upstream>>,
-    /// The group as the NameServers know it; `None` until one has answered.
+    /// The members of the broker group according to the NameServers; `None` until one has responded.
     pub members: watch::Receiver<Option<Members>>,
-    /// Takes messages for other masters.
+    /// The queue of messages to forward to other masters.
     pub escapes: mailbox::Sender<EscapeRequest>,
-    /// Who knows the queues that other brokers have of a topic.
+    /// The NameServers to query for topic routes.
     pub name_servers: NameServers,
-    /// Takes what a member of a DLedger group says to the others.
+    /// The queue of outgoing Raft messages.
     pub envelopes: mailbox::Sender<Envelope>,
     /// The other members of its DLedger group that live in this process.
     pub local_links: watch::Receiver<LocalLinks>,
@@ -235,7 +239,7 @@ pub async fn start(
     })
 }
 
-/// Opens everything where it may block.
+/// Opens the store and metadata on the I/O pool, where blocking is allowed.
 async fn open_on_pool(
     config: &Arc<Broker>,
     env: &Env,
@@ -253,16 +257,16 @@ async fn open_on_pool(
     opened.await?
 }
 
-/// Where a member of a DLedger group keeps its promises.
+/// Returns the path of a DLedger member's Raft hard state.
 fn raft_state_file(config: &Broker) -> PathBuf {
     config.store.root.join("raftState")
 }
 
-/// Opens a broker's store and tables, ready for an owner. Blocks: for the I/O pool. `seed` makes its unique ids, and the chance in its
-/// elections, differ from those of its last run.
+/// Opens a broker's store and metadata. This blocks, so call it on the I/O pool. `seed` makes the broker's unique ids
+/// and election timeouts differ from those of its last run.
 ///
 /// # Errors
-/// [`StartError`]; the lock of the store is given back then.
+/// [`StartError`]. The store lock is released on failure.
 pub fn open(
     config: &Arc<Broker>,
     disk: &Arc<dyn Disk>,
@@ -278,7 +282,7 @@ pub fn open(
         false => CommitOffsetSource::Unknown,
     });
     let store_owner = owner(config);
-    // Before anything in it is touched; again when it is locked.
+    // Check ownership before modifying anything. The store checks again once it holds the lock.
     store::owner::check(&**disk, &config.store, &store_owner)?;
     let incarnation = BootMarker::inspect(&**disk, config);
     if config.dledger.is_some() {
@@ -312,7 +316,8 @@ pub fn open(
     }
     let timers = store.view().queue_range(WHEEL_TIMER, QueueId(0));
     if !config.timers.enabled && timers.min < timers.max {
-        tracing::warn!(broker = %config.identity, "the log has timers, and timerWheelEnable is false: those that wait are not delivered and expire");
+        tracing::warn!(broker = %config.identity, "the commit log has timer messages, but timerWheelEnable is false: pending ones are not delivered and \
+             will expire");
     }
     restore_lost_tables(&mut core.metadata, &mut core.consumption, &core.turn, now.wall, &lost);
     if store.has_lost_power() && !is_slave && !config.is_elected() {
@@ -346,24 +351,26 @@ pub fn open(
     Ok((store, core))
 }
 
-/// The numbers that went with the power are given again, and no group may stand behind them then: also not after another crash.
+/// After a power loss, lowers consumer offsets that lie beyond the end of their queues, because the lost queue offsets
+/// will be reused. Saves them at once, so that another crash cannot restore the old values.
 fn save_lowered_offsets(core: &mut Core, disk: &dyn Disk, dir: &Path) {
     let path = dir.join(ConfigFile::ConsumerOffsets.file_name());
     if clamp_offsets_after_power_loss(&mut core.consumption, &mut core.ha, &core.turn)
         && let Err(error) = disk.replace(&path, &core.consumption.offsets.to_json(), None)
     {
-        tracing::warn!(path = %path.display(), %error, "offsets beyond the end of the log are moved back, but not saved yet");
+        tracing::warn!(path = %path.display(), %error, "consumer offsets beyond the end of the commit log were lowered, but could not be saved yet");
     }
 }
 
-/// As whom a broker opens its store.
+/// Returns the owner identity under which a broker opens its store.
 #[must_use]
 pub fn owner(config: &Broker) -> StoreOwner {
     let (cluster, broker) = (config.identity.cluster.clone(), config.identity.name.clone());
     StoreOwner { cluster, broker, member: config.dledger.as_ref().map(|dledger| dledger.me) }
 }
 
-/// Whether a broker is to copy another log from the beginning, because somebody has said so or its group has deleted what its own needs next.
+/// Returns whether the broker must discard its log and replicate from scratch, either on request or because its group
+/// has deleted the data that it needs next.
 #[must_use]
 pub fn needs_resync(disk: &dyn Disk, config: &Broker) -> bool {
     let store = &config.store;
@@ -390,8 +397,11 @@ fn new_dledger_member(
     Member::new(Raft::new(options, me, hard_state, committed, now, seed), me, &config.group, now)
 }
 
-/// The slaves that a master had, and those it is to wait for: all of them when its last life did not end in order, or when they may have acted for
-/// it; any when its own copy does not count. Who is there no NameServer need know yet: it may have just started, too.
+/// Returns a master's known slaves, and those it must wait for before accepting writes.
+///
+/// It waits for all known slaves after an unclean shutdown, or if one may have been acting master. It waits for any
+/// slave if it must resync. The list comes from a file because the NameServers may have just restarted too and may not
+/// know the slaves yet.
 fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<SlavesFile>), StartError> {
     if initial_role(config).0 == Role::Slave {
         return Ok((SlavesFile::default(), None));
@@ -403,7 +413,7 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
     let mut slaves = SlavesFile::from_file(&content);
     if disk.exists(&store.resync_marker()) && !(slaves.needs_resync && slaves.source.is_none()) {
         (slaves.needs_resync, slaves.source) = (true, None);
-        // Before the store is empty: otherwise a crash would leave a master that leads with nothing.
+        // Save this before the store is emptied, or a crash could leave a master that leads with an empty log.
         disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
     }
     let waits =
@@ -412,9 +422,11 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
     Ok((slaves, awaited))
 }
 
-/// Who wrote which part of the log. A master begins a new epoch with each start: what it may have lost since its followers
-/// last heard of it is told apart by that from what it writes now. One that waits for others does so when it has what they have. `birth` decides
-/// the number of an epoch that begins now. Also returns whether that epoch is missing, because the disk is full.
+/// Loads the epochs, which record which master wrote each part of the commit log.
+///
+/// A master begins a new epoch at each start, so that followers can tell data it has lost from data it writes now. A
+/// master that waits for other replicas begins its epoch after catching up. `birth`, if set, determines the number of
+/// an epoch that begins now. The returned flag is true if that epoch could not be saved because the disk is full.
 fn load_epochs(
     config: &Broker,
     disk: &dyn Disk,
@@ -434,11 +446,11 @@ fn load_epochs(
     let mut epochs = match read(&path) {
         Ok(Some(epochs)) => epochs,
         Ok(None) => read(&backup)?.unwrap_or_default(),
-        // Replaced atomically by us, but not by Java.
+        // mqcontainer replaces this file atomically, but Java does not and may leave it incomplete.
         Err(error) => read(&backup)?.ok_or(error)?,
     };
     let (first, end) = store.view().log_range();
-    // What is behind the end was lost with it.
+    // Drop epochs that start beyond the end of the log, because their data was lost.
     epochs.truncate(end + 1);
     if let Some(birth) = birth {
         if epochs.newest().is_none() && end > first {
@@ -450,7 +462,7 @@ fn load_epochs(
         match disk.replace(&path, with_new_epoch.to_file().as_bytes(), Some(&backup)) {
             Ok(()) => epochs = with_new_epoch,
             Err(error) if is_disk_full(&error) => {
-                tracing::warn!(path = %path.display(), %error, "the new epoch is not saved yet; the broker only serves reads until the disk has room");
+                tracing::warn!(path = %path.display(), %error, "the new epoch is not saved yet; the broker only serves reads until the disk has free space");
                 return Ok((epochs, true));
             }
             Err(error) => return Err(to_error(error.to_string())),
@@ -480,11 +492,11 @@ mod tests {
         check("", &[known_slave], None);
         check("", &[known_slave, ("abort", "")], Some("1\n"));
         check("", &[("abort", "")], None);
-        // It stopped in order, and its slave has acted for it.
+        // The master shut down gracefully, but its slave may have been acting master since.
         check(ACTING, &[known_slave], Some("1\n"));
         check(ACTING, &[], None);
         check("", &[("slaves", "*\n*1\n1\n")], Some("*\n*1\n1\n"));
-        // Told again: it may be another one.
+        // A new resync request clears the recorded source, because the source may now be a different slave.
         check("", &[("slaves", "*\n*1\n1\n"), ("give-way", "")], Some("*\n1\n"));
     }
 }

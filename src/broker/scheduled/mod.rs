@@ -16,18 +16,18 @@ use timer::dequeue_state::TimerDelivery;
 /// The delay levels with their topic, and timers.
 #[derive(Debug)]
 pub struct Schedule {
-    /// How far each level is.
+    /// The delivery progress of each delay level.
     pub delays: Delays,
     /// `SCHEDULE_TOPIC_XXXX`.
     pub topic: Arc<str>,
-    /// The group that statistics say takes messages out of it.
+    /// The system group that the stats show as the consumer of the schedule topic.
     pub group: Arc<str>,
     /// The timers that are being delivered; those that wait are in the store.
     pub timers: TimerDelivery,
 }
 
 impl Schedule {
-    /// With these levels.
+    /// Creates a schedule with the given delay levels and no timer delivery in progress.
     #[must_use]
     pub fn new(delays: Delays) -> Schedule {
         Schedule {
@@ -38,7 +38,7 @@ impl Schedule {
         }
     }
 
-    /// Whether nothing is under way, so that its positions say all that was delivered.
+    /// Returns whether no delivery is in progress, so that the recorded progress covers everything that was delivered.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.delays.is_idle() && self.timers.is_settled()

@@ -1,14 +1,15 @@
-//! Keeps the copies of an accepted message within the 32,767 bytes of properties that a record can hold.
+//! Keeps the copies of an accepted message within a record's limit of 32,767 bytes of properties.
 //!
-//! A producer may use all of that space. Retries, dead letters and deliveries add properties later, and must not fail for it. So such a copy gives up
-//! properties that brokers and clients have added, the least useful first. What the producer has set always stays.
+//! A producer may use all of that space. Retries, dead letters and deliveries add properties later and must not fail
+//! because of the limit. Such a copy therefore drops properties that brokers and clients have added, the least useful
+//! first. The producer's own properties are always kept.
 
 use crate::protocol::ids::QueueId;
 use crate::protocol::properties::{self, key};
 use crate::protocol::topic_name;
 use crate::store::NewMessage;
 
-/// Properties that only inform. No delivery depends on them.
+/// Purely informational properties, on which no delivery depends.
 const INFORMATIONAL_PROPERTIES: [&str; 17] = [
     key::TIMER_DEQUEUE_MS,
     key::TIMER_ENQUEUE_MS,
@@ -32,12 +33,12 @@ const INFORMATIONAL_PROPERTIES: [&str; 17] = [
 /// Properties that a message needs only while it waits for delivery.
 const DELAY_PROPERTIES: [&str; 3] = [key::DELAY_TIME_LEVEL, key::REAL_QUEUE_ID, key::REAL_TOPIC];
 
-/// The store adds its offset in the lite topic to a message: two separators and at most 15 digits.
+/// Space for the lite topic offset property that the store adds: its name, two separators and at most 15 digits.
 const LITE_OFFSET_BYTES: usize = key::INNER_MULTI_QUEUE_OFFSET.len() + 17;
 
-/// Removes dispensable properties until the store accepts the message. Returns whether it does.
+/// Removes dispensable properties until the message is within the limit. Returns whether it now fits.
 ///
-/// A retry that has no room for its delay level goes to its retry topic at once.
+/// A retry whose delay properties do not fit goes to its retry topic without a delay.
 pub(crate) fn shrink_to_limit(message: &mut NewMessage) -> bool {
     if message.properties.len() + LITE_OFFSET_BYTES <= properties::LENGTH_MAX {
         return true;
@@ -54,7 +55,10 @@ pub(crate) fn shrink_to_limit(message: &mut NewMessage) -> bool {
         && *message.topic == *topic_name::SCHEDULE
         && let Some(retry_topic) = properties::get(&text, key::REAL_TOPIC).filter(|topic| topic_name::is_retry(topic))
     {
-        tracing::warn!(topic = retry_topic, "a message is retried without delay: its properties leave no room for one");
+        tracing::warn!(
+            topic = retry_topic,
+            "retrying a message without delay because the delay properties would exceed the size limit"
+        );
         (message.topic, message.queue) = (retry_topic.into(), QueueId(0));
     }
     if !matches!(&*message.topic, topic_name::SCHEDULE | topic_name::WHEEL_TIMER) {

@@ -1,7 +1,8 @@
-//! A received message that is sent again, as `producer.send(received)` does, is a new message.
+//! Removal of stale properties from a received message that is sent again, as with `producer.send(received)`.
 //!
-//! It still carries the system properties of its first delivery. Taken at face value, they would fire a new timer at once, begin a transaction that nobody
-//! ends, or name the wrong topic in a retry.
+//! Such a send is a new message, but it still carries the system properties of its first delivery. If the broker
+//! honoured them, they would fire a new timer immediately, begin a transaction that is never ended, or name the wrong
+//! topic in a retry.
 
 use crate::broker::engine::context::Turn;
 use crate::protocol::headers::send::SendRequest;
@@ -9,12 +10,14 @@ use crate::protocol::ids::Millis;
 use crate::protocol::properties::{self, Directives, key};
 use crate::protocol::topic_name;
 
-/// The producer group with which an acting slave forwards messages that are due. Java's leaves the served delay in the properties.
+/// Prefix of the producer group with which a slave that is acting master forwards due messages. A Java slave leaves the
+/// elapsed delay in their properties.
 const ESCAPE_GROUP_PREFIX: &str = "InnerProducerGroup_";
 
 const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
 
-/// The properties without what is stale. None for retries, dead letters and sends to the broker's own topics, which continue a delivery.
+/// Returns the properties with the stale ones removed. Returns `None` for sends to retry, dead letter and system
+/// topics, which continue an existing delivery.
 pub(super) fn without_stale_properties(
     turn: &Turn,
     header: &SendRequest<'_>,
@@ -39,7 +42,8 @@ pub(super) fn without_stale_properties(
     Some(text)
 }
 
-/// The delays that have been served and would override a new one. A delay that stands alone is honoured again, since the producer may have set it again.
+/// Returns the delay properties that have already elapsed and would override a new delay. If the message has only one
+/// delay, it is applied again, since the producer may have set it again.
 fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) -> &'static [&'static str] {
     let has = |name| properties::get(client_properties, name).is_some();
     let number = |name| properties::get(client_properties, name)?.parse::<i64>().ok();
@@ -49,7 +53,8 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
         return if has(key::REAL_TOPIC) && has_new_time { &[key::DELAY_TIME_LEVEL] } else { &[] };
     };
     let is_escape = header.producer_group.starts_with(ESCAPE_GROUP_PREFIX);
-    // The slot begins less than one precision before the time, which was counted from about the moment of the enqueue.
+    // Checks whether a delay in seconds is the one that produced the old timer slot. The slot starts less than one
+    // timer precision before the delivery time, which was computed from approximately the enqueue time.
     let matches_slot = |seconds: i64| {
         let time = number(key::TIMER_ENQUEUE_MS).map(|enqueued| Millis(enqueued).plus(seconds.saturating_mul(1_000)));
         time.is_some_and(|time| time.since(Millis(slot)).saturating_abs() <= 2 * turn.config.timers.precision_millis)
@@ -65,8 +70,8 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
     }
 }
 
-/// Whether `TRAN_MSG` is left from the committed transaction of another producer group. A half message that was read
-/// from a system topic is not committed, and still names its destination.
+/// Returns whether `TRAN_MSG` is left over from a committed transaction of another producer group. A half message read
+/// from a system topic does not count: it is uncommitted and still names its destination in `REAL_TOPIC`.
 fn is_committed_elsewhere(header: &SendRequest<'_>, client_properties: &str) -> bool {
     let has = |name| properties::get(client_properties, name).is_some();
     let is_of_other_group =

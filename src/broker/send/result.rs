@@ -1,4 +1,5 @@
-//! What a producer is told of messages that are stored. The turn notes a few numbers; whoever has time makes the answer of them.
+//! The response to a successful send. The broker actor only records the append position, so that on the fast path the
+//! connection task can build the response.
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,30 +16,30 @@ use crate::protocol::properties::key;
 use crate::protocol::short_text::ShortText;
 use crate::store::Appended;
 
-/// The id of a message of a broker with an IPv6 address, and a comma.
+/// Maximum length of a message id (that of a broker with an IPv6 address) plus a comma.
 const ID_BYTES_MAX: usize = 57;
-/// Memory for ids that a thread keeps.
+/// Maximum capacity that a thread's id buffer retains between responses.
 const ID_BUFFER_RETAINED_BYTES: usize = 8 << 10;
 
 thread_local! {
-    /// Memory for the ids that an answer names.
+    /// Reusable buffer for the comma-separated message ids of a response.
     static IDS: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// The makings of the answer to a send.
+/// The parts of a send response that are known before the append.
 #[derive(Debug)]
 pub(crate) struct SendReceipt {
-    /// The queue the producer is told.
+    /// The queue id reported to the producer.
     pub(crate) queue: QueueId,
-    /// UNIQ_KEY; none for a batch.
+    /// The message's `UNIQ_KEY`, or `None` for a batch.
     pub(crate) unique_key: Option<ShortText>,
-    /// Of a timer.
+    /// The handle with which a timer message can be recalled.
     pub(crate) recall_handle: Option<Box<str>>,
-    /// The fields of the request, which nobody needs any more: memory for those of the answer.
+    /// The request's header fields, whose memory is reused for the response header.
     pub(super) recycled_fields: ExtFields,
 }
 
-/// What the turn has found out.
+/// The position at which the messages were stored, and the broker settings that the response reports.
 #[derive(Debug)]
 pub(crate) struct AppendPosition {
     store_host: SocketAddr,
@@ -73,7 +74,7 @@ impl SendReceipt {
         SendReceipt { queue, unique_key, recall_handle: None, recycled_fields: ExtFields::default() }
     }
 
-    /// About what the answer will hold.
+    /// Estimates the memory that the response will occupy, in bytes.
     pub(super) fn held_bytes(&self, position: &AppendPosition) -> usize {
         self.recycled_fields.held_bytes() + position.physical_offsets.len() * ID_BYTES_MAX
     }

@@ -1,4 +1,4 @@
-//! Unique keys for messages whose producer gave none (Java: `MessageClientIDSetter`).
+//! Unique keys for messages whose producer did not set one (Java: `MessageClientIDSetter`).
 
 use std::net::IpAddr;
 
@@ -8,7 +8,8 @@ use crate::protocol::message_id::push_hex;
 /// About a month: Java counts milliseconds from the start of the month, so that the number fits in 32 bits.
 const MONTH_MILLIS: i64 = 31 * 24 * 3_600_000;
 
-/// Makes keys of ip, two seeds in place of process and class loader, time and counter, in hex.
+/// Generates hexadecimal keys from the IP address, a seed (in place of Java's process id and class loader hash), the
+/// time and a counter.
 #[derive(Debug)]
 pub struct UniqueIds {
     prefix: String,
@@ -16,7 +17,7 @@ pub struct UniqueIds {
 }
 
 impl UniqueIds {
-    /// Keys of the broker at `ip`.
+    /// Creates a generator for the broker at `ip`.
     #[must_use]
     pub fn new(ip: IpAddr, seed: u64) -> UniqueIds {
         let mut prefix = String::with_capacity(44);
@@ -28,7 +29,7 @@ impl UniqueIds {
         UniqueIds { prefix, counter: 0 }
     }
 
-    /// The next key; unique as long as fewer than 65,536 are made per millisecond.
+    /// Returns the next key. Keys are unique as long as fewer than 65,536 are generated per millisecond.
     pub fn next(&mut self, now: Millis) -> String {
         let since = u32::try_from(now.0.rem_euclid(MONTH_MILLIS)).unwrap_or(0);
         self.counter = self.counter.wrapping_add(1);

@@ -1,4 +1,4 @@
-//! Sending and reading messages, for the tests of their later life.
+//! Test helpers that send messages and read them back from the store.
 
 use crate::broker::testing::{Bench, topic_fields};
 use crate::protocol::codes::request;
@@ -37,7 +37,7 @@ pub(crate) fn messages(bench: &Bench, topic: &str) -> Vec<NewMessage> {
     records.map(|bytes| NewMessage::from_record(&RecordView::parse(&bytes, BodyCrc::Check).unwrap(), &bytes)).collect()
 }
 
-/// Their bodies, joined.
+/// Returns the concatenated bodies of the messages in queue 0.
 pub(crate) fn bodies(bench: &Bench, topic: &str) -> String {
     messages(bench, topic).iter().map(|message| String::from_utf8_lossy(&message.body)).collect()
 }

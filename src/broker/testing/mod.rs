@@ -1,5 +1,7 @@
-//! A broker's machine on a real, small store in a temporary folder: requests in, answers and other actions out. No tasks, no
-//! clock of its own: what readers and the I/O pool do beside the actor is done between two turns.
+//! A test harness that runs a broker's machine on a small real store in a temporary directory.
+//!
+//! Tests send requests and inspect the responses and other actions. There are no tasks and time is simulated. The work
+//! of readers and of the I/O pool is done synchronously, and its results arrive in the next turn.
 
 #![allow(clippy::disallowed_methods, reason = "tests look at files")]
 
@@ -36,20 +38,20 @@ use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metrics::handler::topic_group_count;
 
-/// Noon of some day.
+/// An arbitrary wall-clock time at which tests start.
 pub(super) const START: Millis = Millis(1_700_000_000_000);
-/// The same by both clocks.
+/// The start time on both the wall clock and the monotonic clock.
 const STARTED: Now = Now { wall: START, steady: Moment(0) };
 
-/// Turns after which a broker should have nothing left to do at a moment.
+/// The maximum number of turns that a broker may take to become idle.
 const TURNS_MAX: usize = 1_000;
 
-/// A machine, its time, and what it has asked for.
+/// A broker under test, with its simulated time and the outputs it has produced.
 pub(crate) struct Bench {
     pub(super) machine: Machine,
     pub(super) now: Now,
     pub(super) replies: Vec<(RequestId, Command)>,
-    /// Actions that touch nothing but clients, NameServers and the broker's own file.
+    /// Actions that the harness only records, such as those for clients, NameServers and the broker's properties file.
     pub(super) outside: Vec<Action>,
     /// Whether config files can be written.
     pub(super) disk_works: bool,
@@ -57,19 +59,19 @@ pub(crate) struct Bench {
     pub(super) written: Vec<ConfigFile>,
     /// How long a write to the log takes.
     pub(super) append_takes: Duration,
-    /// Whether jobs of the store run: off, nothing is synced.
+    /// Whether store jobs run. While this is false, nothing is flushed.
     pub(super) jobs_run: bool,
     /// Reads for pulls and scans so far. A real broker runs each as a task of its own.
     pub(super) reads: usize,
-    /// Turns so far after which a real broker lets other tasks run.
+    /// The number of turns after which a real broker would have yielded to other tasks.
     pub(super) yields: usize,
     /// Jobs that wait for `jobs_run`.
     jobs: Vec<Job>,
     inputs: Inputs,
     disk: Arc<dyn Disk>,
     requests: u64,
-    /// Goes with the bench.
-    _folder: tempfile::TempDir,
+    /// The store's directory, which is deleted on drop.
+    _dir: tempfile::TempDir,
 }
 
 /// A broker configured by the lines of a `[[broker]]` table.
@@ -115,7 +117,7 @@ pub(super) fn command(code: i32, fields: &[(&str, &str)], body: impl Into<Bytes>
     command
 }
 
-/// An answer as code, remark and body text.
+/// Returns a response's code, remark and body text.
 pub(super) fn shown(answer: &Command) -> (i32, String, String) {
     let body = String::from_utf8_lossy(&answer.body.to_bytes()).into_owned();
     (answer.code, answer.remark.clone().unwrap_or_default(), body)
@@ -126,10 +128,10 @@ impl Bench {
         Bench::with("")
     }
 
-    /// With lines of configuration.
+    /// Creates a broker with extra lines in its `[[broker]]` table.
     pub(super) fn with(lines: &str) -> Bench {
-        let folder = tempfile::tempdir().unwrap();
-        let config = broker(folder.path(), lines);
+        let dir = tempfile::tempdir().unwrap();
+        let config = broker(dir.path(), lines);
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let mut bench = Bench {
             machine: open(config, &disk, &LoadedMetadata::default(), STARTED),
@@ -146,7 +148,7 @@ impl Bench {
             jobs: Vec::new(),
             disk,
             requests: 0,
-            _folder: folder,
+            _dir: dir,
         };
         bench.settle();
         bench.outside.clear();
@@ -166,7 +168,7 @@ impl Bench {
         bench
     }
 
-    /// Sends a request of client 1; its number.
+    /// Sends a request from client 1 and returns its id.
     pub(super) fn send(&mut self, command: Command) -> RequestId {
         self.send_from(1, command)
     }
@@ -179,7 +181,7 @@ impl Bench {
         id
     }
 
-    /// Sends requests of client 1 in one turn; unless `is_prepared`, as if none of them were a plain send.
+    /// Sends requests from client 1 in one turn. If `is_prepared` is false, sends bypass the fast path.
     pub(super) fn send_together(&mut self, commands: &[Command], is_prepared: bool) {
         for command in commands.iter().cloned() {
             let request = Event::Request { id: RequestId(self.requests), client: client(1), command };
@@ -192,16 +194,16 @@ impl Bench {
         self.settle();
     }
 
-    /// Sends a request that must be answered at once.
+    /// Sends a request and returns its response. Panics if the response is not immediate.
     pub(super) fn ask(&mut self, code: i32, fields: &[(&str, &str)], body: &str) -> Command {
         let id = self.send(command(code, fields, body.to_owned()));
-        self.answer(id).unwrap_or_else(|| panic!("request {code} was not answered: {:?}", self.outside))
+        self.answer(id).unwrap_or_else(|| panic!("request {code} got no response: {:?}", self.outside))
     }
 
-    /// Takes the answer of a request.
+    /// Removes and returns the response to a request, if there is one yet.
     pub(super) fn answer(&mut self, id: RequestId) -> Option<Command> {
-        let place = self.replies.iter().position(|(to, _)| *to == id)?;
-        Some(self.replies.remove(place).1)
+        let index = self.replies.iter().position(|(to, _)| *to == id)?;
+        Some(self.replies.remove(index).1)
     }
 
     pub(super) fn event(&mut self, event: Event) {
@@ -209,12 +211,12 @@ impl Bench {
         self.settle();
     }
 
-    /// Its figures, as a scrape sees them.
+    /// Collects the broker's metrics as a scrape would.
     pub(super) fn snapshot(&mut self) -> Snapshot {
         let (snapshot, cursor) = self.machine.core.begin_snapshot(self.now);
-        let mut places = SeriesSlots::default();
+        let mut slots = SeriesSlots::default();
         let (mut seen, mut next) = (
-            SnapshotBuilder::new(snapshot, topic_group_count(&self.machine.core.consumption), &mut places),
+            SnapshotBuilder::new(snapshot, topic_group_count(&self.machine.core.consumption), &mut slots),
             Some(cursor),
         );
         while let Some(cursor) = next {
@@ -231,12 +233,12 @@ impl Bench {
         self.settle();
     }
 
-    /// Turns until nothing is left to do now.
+    /// Runs turns until the broker is idle.
     fn settle(&mut self) {
         for _ in 0..TURNS_MAX {
-            let (did_something, news) = self.turn();
+            let (did_something, events_out) = self.turn();
             self.yields += usize::from(self.inputs.must_yield());
-            news.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
+            events_out.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
             if self.jobs_run {
                 self.jobs.drain(..).for_each(|job| self.inputs.push(Input::Job(job.run(&*self.disk))));
             }
@@ -244,7 +246,7 @@ impl Bench {
                 return;
             }
         }
-        panic!("a broker that is never done");
+        panic!("the broker did not become idle");
     }
 
     /// One turn with these events. Returns the results of its reads, for the test to deliver when it likes.
@@ -253,9 +255,9 @@ impl Bench {
         self.turn().1
     }
 
-    /// Whether it did something, and the events that follow from it.
+    /// Runs one turn. Returns whether it did any work, and the resulting events.
     fn turn(&mut self) -> (bool, Vec<Event>) {
-        let mut surroundings = Surroundings {
+        let mut host = TestHost {
             view: self.machine.store.view(),
             replies: &mut self.replies,
             outside: &mut self.outside,
@@ -264,16 +266,16 @@ impl Bench {
             disk_works: self.disk_works,
             append_takes: self.append_takes,
             did_something: false,
-            news: Vec::new(),
+            events_out: Vec::new(),
             jobs: Vec::new(),
         };
-        self.machine.turn(self.now, 1, &mut self.inputs, &mut surroundings);
-        let Surroundings { did_something, news, jobs, .. } = surroundings;
+        self.machine.turn(self.now, 1, &mut self.inputs, &mut host);
+        let TestHost { did_something, events_out, jobs, .. } = host;
         self.jobs.extend(jobs);
-        (did_something, news)
+        (did_something, events_out)
     }
 
-    /// A message comes with the log of the master.
+    /// Appends a message as if it had been replicated from the master.
     pub(super) fn copied(&mut self, message: NewMessage) {
         let messages = Append { messages: smallvec::smallvec![message] };
         let store = &mut self.machine.store;
@@ -296,7 +298,7 @@ impl Bench {
         assert_eq!(answer.code, 0, "{:?}", answer.remark);
     }
 
-    /// Sends a message; the answer.
+    /// Sends a message and returns the response.
     pub(super) fn produce(&mut self, topic: &str, queue: i32, body: &str, properties: &str) -> Command {
         let queue = queue.to_string();
         let fields = send_fields(topic, &queue, properties);
@@ -330,8 +332,8 @@ impl Bench {
     }
 }
 
-/// What the machine's surroundings do, done at once.
-struct Surroundings<'a> {
+/// A `Host` that performs the machine's I/O synchronously.
+struct TestHost<'a> {
     view: View,
     replies: &'a mut Vec<(RequestId, Command)>,
     outside: &'a mut Vec<Action>,
@@ -339,13 +341,13 @@ struct Surroundings<'a> {
     reads: &'a mut usize,
     disk_works: bool,
     append_takes: Duration,
-    /// What was done may have more to follow at once.
+    /// Whether the turn did work, in which case another turn may be needed.
     did_something: bool,
-    news: Vec<Event>,
+    events_out: Vec<Event>,
     jobs: Vec<Job>,
 }
 
-impl Host for Surroundings<'_> {
+impl Host for TestHost<'_> {
     fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         self.did_something = true;
         (work(), self.append_takes)
@@ -354,7 +356,7 @@ impl Host for Surroundings<'_> {
     fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<PrePersistHook>) {
         let result = if self.disk_works { Ok(()) } else { Err("no space".to_owned()) };
         self.written.push(file);
-        self.news.push(Event::Persisted { file, result });
+        self.events_out.push(Event::Persisted { file, result });
     }
 
     fn submit_job(&mut self, job: Job) {
@@ -376,23 +378,23 @@ impl Host for Surroundings<'_> {
                 Err(action) => return self.outside.push(*action),
             },
         };
-        self.news.push(event);
+        self.events_out.push(event);
     }
 }
 
-impl Surroundings<'_> {
+impl TestHost<'_> {
     fn reply(&mut self, to: RequestId, response: Command) {
-        assert!(self.replies.iter().all(|(other, _)| *other != to), "{to:?} is answered twice");
+        assert!(self.replies.iter().all(|(other, _)| *other != to), "{to:?} got two responses");
         self.replies.push((to, response));
     }
 
-    /// What readers do beside the machine.
+    /// Performs a read action as a reader task would. Any other action is returned as the error.
     fn read(&mut self, action: Action) -> Result<Event, Box<Action>> {
-        let (view, patience) = (&self.view, ReadMode::Blocking);
+        let (view, read_mode) = (&self.view, ReadMode::Blocking);
         *self.reads += usize::from(matches!(action, Action::Pull { .. } | Action::Scan(_)));
         Ok(match action {
             Action::Pull { pull } => {
-                let batch = readers::read_batch(view, &pull, patience).unwrap();
+                let batch = readers::read_batch(view, &pull, read_mode).unwrap();
                 if batch.read.status != GetStatus::Found {
                     return Ok(Event::PullEmpty { pull, read: batch.read });
                 }
@@ -408,17 +410,17 @@ impl Surroundings<'_> {
                 })
             }
             Action::ReadRecord { at, then } => {
-                let record = view.record_at(at, patience).map_err(|error| error.to_string());
+                let record = view.record_at(at, read_mode).map_err(|error| error.to_string());
                 Event::RecordRead { then, record }
             }
             Action::ReadDelayed { level, from } => {
                 let units =
-                    readers::read_delayed_entries(view, level, from, patience).map_err(|error| error.to_string());
+                    readers::read_delayed_entries(view, level, from, read_mode).map_err(|error| error.to_string());
                 Event::DelayedRead { level, from, entries: units }
             }
             Action::Scan(scan) => scan.run(view),
             Action::FindOffsets { search } => {
-                let offsets = readers::offsets_by_time(view, &search, patience).map_err(|error| error.to_string());
+                let offsets = readers::offsets_by_time(view, &search, read_mode).map_err(|error| error.to_string());
                 Event::OffsetsFound { search, offsets }
             }
             action => return Err(Box::new(action)),
@@ -426,7 +428,7 @@ impl Surroundings<'_> {
     }
 }
 
-/// Header of 17 for a topic of two queues.
+/// Returns the header of UPDATE_AND_CREATE_TOPIC for a topic with two queues.
 pub(super) fn topic_fields(topic: &str) -> Vec<(&str, &str)> {
     vec![
         ("topic", topic),
@@ -439,7 +441,7 @@ pub(super) fn topic_fields(topic: &str) -> Vec<(&str, &str)> {
     ]
 }
 
-/// Header of 310.
+/// Returns the header of SEND_MESSAGE_V2.
 pub(super) fn send_fields<'a>(topic: &'a str, queue: &'a str, properties: &'a str) -> Vec<(&'a str, &'a str)> {
     vec![
         ("a", "p"),

@@ -1,6 +1,10 @@
-//! Every `transactionCheckInterval` each open half message is copied to the end of the log, and its producer group is asked (Java:
-//! `TransactionalMessageServiceImpl.check`). The copy carries the count of checks, and leaves nothing that is needed in old files.
-//! While the disk is too full for sends, producers are asked without a copy, and those checks are not counted.
+//! Transaction check-backs (Java: `TransactionalMessageServiceImpl.check`).
+//!
+//! Every `transactionCheckInterval`, a check round copies each open half message to the end of the commit log and asks
+//! its producer group for the outcome. The copy carries the check count, and the old file is no longer needed. While
+//! the disk is too full for sends, producers are asked without a copy, and those checks are not counted.
+//!
+//! A rescue round only copies the half messages that retention is about to delete, without asking producers.
 
 use std::collections::VecDeque;
 
@@ -19,42 +23,43 @@ use crate::protocol::properties::key;
 use crate::protocol::record;
 use crate::store::{Appended, NewMessage};
 
-/// Half messages in one step of a round.
+/// The maximum number of half messages in one step of a round.
 const HALVES_PER_STEP_MAX: usize = 64;
-/// Between two steps: a Java producer drops checks when 2,000 wait.
+/// The pause between two steps of a round. A Java producer drops check requests when 2,000 are waiting.
 const STEP_MILLIS: i64 = 10;
-/// Between two rounds for retention, should the first have left something.
+/// The pause between two rescue rounds, in case the first one left half messages behind.
 const RESCUE_INTERVAL_MILLIS: i64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct Checker {
     /// When the next round begins.
     next_round: Moment,
-    /// No round for retention begins before.
+    /// The earliest time for the next rescue round.
     next_rescue: Moment,
     running: Option<CheckRound>,
-    /// Reads and escapes that are under way.
+    /// The number of reads and escapes in progress.
     in_flight: usize,
-    /// Copies about which a producer is asked when they can be read.
+    /// Copies of half messages whose check request is sent once they are dispatched.
     pending_checks: VecDeque<(NewMessage, Appended)>,
-    /// Rounds that have asked without a copy. Such checks are not counted in the half messages.
+    /// The number of rounds that sent checks without making a copy. The check count in a half message excludes them.
     uncounted_rounds: usize,
     has_checked_in_place: bool,
 }
 
 #[derive(Clone, Copy)]
 struct CheckRound {
-    /// It is about the half messages before.
+    /// The round covers the half messages below this commit log offset.
     end: PhysicalOffset,
-    /// The last one that it has looked at.
+    /// The queue offset of the last half message that the round has visited.
     last_visited: Option<QueueOffset>,
     next_step: Moment,
-    /// It only copies what retention is about to take.
+    /// Whether the round only copies half messages that retention is about to delete.
     is_rescue: bool,
 }
 
 impl Checker {
-    /// The first round leaves producers time to find a broker that has just begun.
+    /// Schedules the first round a full interval ahead, to give producers time to find a broker that has just taken
+    /// over.
     pub(super) fn new(turn: &Turn) -> Checker {
         Checker {
             next_round: turn.time.steady.plus(turn.config.transactions.check_interval_millis),
@@ -67,7 +72,8 @@ impl Checker {
             .then(|| self.running.map_or(self.next_round, |round| round.next_step))
     }
 
-    /// A copy may become readable late in a turn, and a leader that is not sure of itself holds its questions back.
+    /// Returns when to retry sending pending checks. A copy may be dispatched late in a turn, and a leader without a
+    /// leader lease holds its checks back.
     pub(super) fn checks_deadline(&self, turn: &Turn) -> Option<Moment> {
         self.pending_checks
             .front()
@@ -105,10 +111,11 @@ impl Transactions {
             next_step: now,
             is_rescue: false,
         });
-        // All that a slave can tell its master is one offset, so it hands over one at a time, and passes none.
+        // An acting slave can report only one offset to its master, so it hands over one half message at a time and
+        // skips none.
         let is_acting = self.role == TransactionRole::ActingMaster;
         if !is_acting && !round.is_rescue && turn.view.bytes_available_for_pending() == 0 {
-            // The producers' answers could not be stored.
+            // The disk is too full to store the producers' decisions.
             return self.checker.finish_round(turn);
         }
         let is_due = |half: &&OpenHalf| round.is_rescue || half.due <= now;
@@ -117,7 +124,8 @@ impl Transactions {
             .iter_after(round.last_visited)
             .take_while(|half| half.physical < round.end && (!is_acting || is_due(half)))
             .filter(is_due);
-        // A commit may lie before where the log was read, if Java copied the half message after it; at a slave also behind.
+        // An inherited half message may already be committed. The commit can precede the replayed range if Java copied
+        // the half message afterwards, and on a slave it can also follow that range.
         let lookups: Vec<_> = due
             .take(if is_acting { 1 } else { HALVES_PER_STEP_MAX })
             .map(|half| {
@@ -132,14 +140,14 @@ impl Transactions {
         effects.push(self.read(ReadTarget::Due(lookups)));
     }
 
-    /// The round takes no further step, and the next one is a whole interval away.
+    /// Stops the current round and schedules the next one a full interval from now.
     pub fn end_round(&mut self, turn: &Turn) {
         self.checker.running = None;
         self.checker.next_round = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
         self.checker.next_rescue = self.checker.next_round;
     }
 
-    /// Whether nothing is being handed over, and the offsets say all that was.
+    /// Returns whether no handover is in progress and the checkpoint offsets cover all completed handovers.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.checker.in_flight == 0 && (self.replay.is_some() || self.checkpoints.next_deadline().is_none())
@@ -168,7 +176,7 @@ impl Transactions {
         let halves = match halves {
             Ok(halves) => halves,
             Err(reason) => {
-                tracing::warn!(broker = %turn.identity, reason, "half messages not read, will be tried again");
+                tracing::warn!(broker = %turn.identity, reason, "cannot read half messages; the next check round will retry");
                 return self.checker.finish_round(turn);
             }
         };
@@ -195,7 +203,8 @@ impl Transactions {
             let stored = match queue {
                 Some(Ok(Some(_))) => stored,
                 Some(Ok(None)) | None => None,
-                // A copy would stand after the tombstone of its topic, and escape the deletion.
+                // The topic's deletion is pending. A copy would follow its tombstone in the commit log and survive the
+                // deletion.
                 Some(Err(_)) if self.role == TransactionRole::Leader => continue,
                 Some(Err(_)) => return self.checker.finish_round(turn),
             };
@@ -208,7 +217,7 @@ impl Transactions {
         }
     }
 
-    /// Asks about a half message where it lies, so that the remaining space is left to the answers.
+    /// Queues a check without copying the half message, to leave the remaining disk space for the producers' decisions.
     fn check_in_place(&mut self, turn: &Turn, StoredHalf { offset, message, .. }: StoredHalf) {
         if let Some(half) = self.table.get(offset).filter(|_| !is_immune(turn, &message)) {
             let (physical, store_time) = (half.physical, turn.time.wall);
@@ -218,7 +227,8 @@ impl Transactions {
         }
     }
 
-    /// Copies a half message or gives it up; of one that is not `stored` only the operation is left to write.
+    /// Copies a half message forward, or gives it up after too many checks. If `stored` is `None`, only writes its op
+    /// record.
     fn renew_or_give_up(
         &mut self,
         turn: &Turn,
@@ -226,7 +236,7 @@ impl Transactions {
         stored: Option<StoredHalf>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
-        // It may have ended while it was read.
+        // The transaction may have ended during the read.
         let closed_half @ Some(_) = self.table.remove(offset) else { return };
         let Some(StoredHalf { message, fingerprint, .. }) = stored else {
             return self.write(turn, None, TransactionWrite::internal(closed_half, WriteKind::OpRecordOnly), effects);
@@ -235,7 +245,7 @@ impl Transactions {
         let sends_check = !self.checker.running.is_some_and(|round| round.is_rescue) && !is_immune(turn, &message);
         if sends_check && checks >= turn.config.transactions.checks_max {
             let TransactionProperties { topic, id, group, .. } = TransactionProperties::parse(&message.properties);
-            tracing::warn!(broker = %turn.identity, topic, id, group, checks, "transaction given up, it is in TRANS_CHECK_MAX_TIME_TOPIC");
+            tracing::warn!(broker = %turn.identity, topic, id, group, checks, "transaction given up after too many checks; its message is moved to TRANS_CHECK_MAX_TIME_TOPIC");
             return self.write(
                 turn,
                 Some(records::to_given_up(turn, message)),
@@ -259,7 +269,7 @@ impl Transactions {
         );
     }
 
-    /// The next question that may go out: the producer group, a number that picks one of its members, and the request.
+    /// Returns the next check to send: the producer group, a number that selects one of its members, and the request.
     pub fn next_check(&mut self, turn: &Turn) -> Option<(String, usize, Command)> {
         loop {
             let (copy, stored) =
@@ -267,7 +277,8 @@ impl Transactions {
             if self.table.get(stored.queue_offset).is_some()
                 && let Some(command) = records::check_request(turn, &copy, &stored)
             {
-                // Each check of a transaction goes to the next member, for perhaps only one of them knows.
+                // Each check of a transaction goes to the next member, because possibly only one of them knows the
+                // outcome.
                 let checks: usize = records::property(&copy, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
                 let member_index = usize::try_from(copy.born.0)
                     .unwrap_or(0)
@@ -278,7 +289,7 @@ impl Transactions {
         }
     }
 
-    /// Another master stores it as a new transaction, and asks.
+    /// Forwards a half message to another master, which stores it as a new transaction and checks it.
     fn escape_half(&mut self, turn: &Turn, stored: StoredHalf, effects: &mut dyn Effects<TransactionEffect>) {
         if self.table.get(stored.offset).is_none() {
             return;
@@ -288,7 +299,7 @@ impl Transactions {
         effects.push(TransactionEffect::Escape { message, generation: self.generation, offset: stored.offset });
     }
 
-    /// Another master has a half message, or it stays for the next round.
+    /// Handles the result of forwarding a half message. After a failure it stays open for the next round.
     pub fn on_escaped(&mut self, turn: &Turn, (generation, offset): (u64, QueueOffset), result: Result<(), String>) {
         if generation != self.generation {
             return;
@@ -297,7 +308,7 @@ impl Transactions {
         match result {
             Ok(()) => self.forget(offset),
             Err(reason) if self.checker.running.is_some() => {
-                tracing::warn!(broker = %turn.identity, %offset, reason, "open transactions not handed over yet");
+                tracing::warn!(broker = %turn.identity, %offset, reason, "cannot hand open transactions over to another master; the next check round will retry");
                 self.checker.finish_round(turn);
             }
             Err(_) => {}
@@ -310,7 +321,8 @@ impl Transactions {
     }
 }
 
-/// Immunity counts from the producer's clock, which may be ahead, and lasts no longer than messages are kept.
+/// Returns whether a half message is still within its check immunity time. That time counts from the producer's clock,
+/// which may be ahead, and is capped at the retention time.
 fn is_immune(turn: &Turn, half: &NewMessage) -> bool {
     let age = turn.time.wall.since(half.born).saturating_abs();
     let reserved = i64::try_from(turn.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX);

@@ -1,4 +1,5 @@
-//! Where the next one who leads begins to read: consumer offsets of Java's group, saved and copied like all others.
+//! Transaction checkpoint: the position from which the next leader replays the commit log. It is stored as the consumer
+//! offsets of Java's system group, which are saved and replicated like all other offsets.
 
 use super::records::QUEUE;
 use super::{TransactionRole, Transactions};
@@ -6,33 +7,35 @@ use crate::broker::engine::context::Turn;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::topic_name;
 
-/// The group whose offsets they are.
+/// The consumer group that holds the checkpoint offsets.
 pub const GROUP: &str = "CID_RMQ_SYS_TRANS";
 
-/// From one checkpoint to the next, while something changes.
+/// The interval between checkpoints while transactions are changing.
 const CHECKPOINT_INTERVAL_MILLIS: i64 = 1_000;
 
 /// The offsets of [`GROUP`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointOffsets {
-    /// No half message before is open.
+    /// No half message below this offset is open.
     pub half_offset: QueueOffset,
-    /// No operation before is about a later one. Only Java reads from here.
+    /// No op record below this offset refers to a half message at or after `half_offset`. Only Java brokers read from
+    /// this offset.
     pub op_offset: QueueOffset,
 }
 
 #[derive(Default)]
 pub(super) struct Checkpoints {
-    /// The ends of the two queues, as far as they were seen.
+    /// The highest observed max offsets of the half message queue and the op queue.
     max_offsets: CheckpointOffsets,
     is_changed: bool,
-    /// One that holds when the log is safe up to there.
+    /// A checkpoint that becomes valid once the commit log is durable up to the given offset.
     pending: Option<(CheckpointOffsets, PhysicalOffset)>,
     next_due: Moment,
 }
 
 impl Checkpoints {
-    /// The log is read `from` there. Offsets that came with a longer log must go back at once, or new half messages would lie before them.
+    /// Starts checkpointing for a replay that begins at `from`. Saved offsets that came from a longer commit log must
+    /// be moved back immediately, or new half messages would fall below them.
     pub(super) fn begin(&mut self, from: CheckpointOffsets, saved: CheckpointOffsets) {
         self.max_offsets =
             CheckpointOffsets { half_offset: self.max_offsets.half_offset.max(from.half_offset), ..from };
@@ -64,10 +67,11 @@ impl Transactions {
         self.replay.is_none() && self.checkpoints.next_deadline().is_some_and(|due| due <= now)
     }
 
-    /// New offsets, if there are any that hold. Below `safe` no crash and no change of the leader takes anything from the log.
+    /// Returns new checkpoint offsets if any have become valid. `durable_end` is the commit log offset below which no
+    /// crash or failover can lose records.
     pub fn checkpoint(&mut self, turn: &Turn, durable_end: PhysicalOffset) -> Option<CheckpointOffsets> {
         let checkpoints = &mut self.checkpoints;
-        // What a slave has handed over, its master may ask for at any moment.
+        // An acting slave checkpoints immediately, because its master may query the handover progress at any moment.
         let is_leader = self.role == TransactionRole::Leader;
         checkpoints.next_due = turn.time.steady.plus(if is_leader { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {

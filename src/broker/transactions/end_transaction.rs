@@ -1,4 +1,5 @@
-//! What producers and operators say about one transaction (Java: `EndTransactionProcessor`, `resumeCheckHalfMessage`).
+//! Commit, rollback and resume requests for a single transaction (Java: `EndTransactionProcessor`,
+//! `resumeCheckHalfMessage`).
 
 use std::sync::Arc;
 
@@ -16,53 +17,54 @@ use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 use crate::protocol::short_text::ShortText;
 use crate::protocol::topic_name;
 
-/// Requests that may wait while the log is read.
+/// The maximum number of requests that may wait for the table of open transactions to be complete.
 const PARKED_MAX: usize = 512;
 
 const TOPIC_DELETED: Error = Error::TransactionClosed { why: "its topic was deleted" };
 
-/// What a producer wants.
+/// A producer's decision on a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// Consumers get the message.
     Commit,
-    /// Nobody does.
+    /// The message is discarded.
     Rollback,
 }
 
-/// A producer's word on a half message.
+/// A producer's request to end a transaction.
 #[derive(Clone, Debug)]
 pub struct EndRequest {
-    /// What is to become of it.
+    /// Whether to commit or roll back.
     pub decision: Decision,
-    /// Its place in the queue.
+    /// The queue offset of the half message.
     pub offset: QueueOffset,
     /// The producer's group.
     pub group: ShortText,
-    /// `transactionId` and `msgId`: one of them is its `UNIQ_KEY`, unless the first is empty.
+    /// `transactionId` and `msgId`. One of them must equal the half message's `UNIQ_KEY`, unless `transactionId` is
+    /// empty.
     pub ids: [ShortText; 2],
-    /// Whether the producer was asked.
+    /// Whether the producer is responding to a check-back.
     pub is_check_response: bool,
 }
 
 /// A request about one half message.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Who waits.
+    /// The request to respond to.
     pub to: RequestId,
-    /// Whether the answer is read.
+    /// Whether the client reads the response, that is, the request is not one-way.
     pub expects_response: bool,
-    /// Where the half message lies.
+    /// The commit log offset of the half message.
     pub physical: PhysicalOffset,
-    /// How it ends; none when an operator wants it to be checked again.
+    /// The producer's decision, or `None` if an operator wants checks to resume.
     pub end: Option<EndRequest>,
 }
 
-/// What a request that is not refused comes to.
+/// The result of an accepted request.
 enum Disposition {
     /// The response follows an append.
     Appending,
-    /// The transaction has ended that way before.
+    /// The transaction has already ended with the same decision.
     Duplicate,
 }
 
@@ -73,10 +75,10 @@ impl Request {
 }
 
 impl Transactions {
-    /// Handles a request; the answer follows an append or a read.
+    /// Handles a request. The response is sent after an append or a read completes.
     ///
     /// # Errors
-    /// When it does not fit the half message that it names.
+    /// Fails if the request does not match the half message that it refers to.
     pub fn handle_request(
         &mut self,
         turn: &Turn,
@@ -112,7 +114,8 @@ impl Transactions {
         if self.parked.len() < PARKED_MAX {
             return self.parked.push(request);
         }
-        let reason = "the broker still reads its open transactions, and will ask the producer group".to_owned();
+        let reason =
+            "the broker is still loading its open transactions and will check back with the producer group".to_owned();
         effects.push(TransactionEffect::Reply { to: request.to, response: Error::Busy { reason }.to_response() });
     }
 
@@ -127,7 +130,8 @@ impl Transactions {
         }
     }
 
-    /// The half message of a request was read. Returns the request if it repeats a decision that is in the log.
+    /// Continues a request after its half message was read. Returns the request if it repeats a decision that is
+    /// already in the commit log.
     pub(super) fn on_requested_half_read(
         &mut self,
         turn: &Turn,
@@ -150,7 +154,7 @@ impl Transactions {
             // The append of the first decision may still fail.
             Ok(Disposition::Duplicate) => self.park(request, effects),
             Err(error) => {
-                tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "word on a transaction refused");
+                tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "transaction request rejected");
                 effects.push(TransactionEffect::Reply { to: request.to, response: error.to_response() });
             }
         }
@@ -169,7 +173,7 @@ impl Transactions {
         let half_offset = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
         let open = self.open_at(offset, request.physical).or_else(|| Some(self.table.copy_of(fingerprint)?.offset));
         let outcome = match (open, half_offset) {
-            // Java may have copied it after its commit.
+            // A Java broker may have copied the half message after its commit, so that it only appears open.
             (Some(_), _) if outcome == TransactionOutcome::Committed => outcome,
             (Some(_), _) => TransactionOutcome::Unknown,
             (None, Some(_)) => outcome.max(self.recently_ended.outcome(half_offset, fingerprint)),
@@ -204,7 +208,8 @@ impl Transactions {
         if agrees { Ok(Disposition::Duplicate) } else { Err(already_ended_error(outcome)) }
     }
 
-    /// Ends a transaction that is `open` there, or was given up.
+    /// Commits or rolls back a transaction. `open` is the queue offset of its open half message, or `None` if it was
+    /// given up.
     fn end_transaction(
         &mut self,
         turn: &Turn,
@@ -237,24 +242,26 @@ impl Transactions {
     }
 }
 
-/// Whether the word fits the half message.
+/// Checks that an end request matches the half message and is not too late.
 fn validate_end(turn: &Turn, end: &EndRequest, half: &PendingMessage) -> Result<(), Error> {
     if half.group != end.group {
         return Err(invalid_request("The producer group wrong"));
     }
-    // After a log has lost its end, another transaction may lie at the same place.
+    // After the commit log has lost its tail, another transaction may have the same offsets.
     if !end.ids.contains(&half.id) && !end.ids[0].is_empty() {
         return Err(invalid_request(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }
     let has_expired =
         |immunity: i64| turn.time.wall.since(half.message.born) > immunity.max(turn.config.transactions.timeout_millis);
     if !end.is_check_response && half.immunity_millis.is_some_and(has_expired) {
-        return Err(Error::TransactionClosed { why: "its immunity is over, the answer to a check decides" });
+        return Err(Error::TransactionClosed {
+            why: "its check immunity time has expired, so only the response to a check-back can end it",
+        });
     }
     Ok(())
 }
 
-/// The refusal to change a transaction that has ended.
+/// Returns the error for an attempt to change a transaction that has ended.
 fn already_ended_error(outcome: TransactionOutcome) -> Error {
     let why = match outcome {
         TransactionOutcome::Committed => "it is committed",

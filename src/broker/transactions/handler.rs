@@ -1,4 +1,5 @@
-//! END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323), and what transactions need of the other parts of a broker.
+//! Handlers for END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323), and the connection between transactions and
+//! the rest of the broker.
 
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::Turn;
@@ -26,7 +27,8 @@ use super::TransactionEffect;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::requests::Outcome;
 
-/// Whether a send begins a transaction. A committed message still says so when it is sent again for another try.
+/// Returns whether a send begins a transaction. A committed message keeps its transaction property when it is resent as
+/// a retry, and must not begin another one.
 pub(crate) fn begins_transaction(header: &SendRequest<'_>, directives: &Directives<'_>) -> Result<bool, Error> {
     if !directives.prepares_transaction || topic_name::is_retry(header.topic) || topic_name::is_dlq(header.topic) {
         return Ok(false);
@@ -38,7 +40,7 @@ pub(crate) fn begins_transaction(header: &SendRequest<'_>, directives: &Directiv
     }
 }
 
-/// Handles 37 and 323.
+/// Handles END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323).
 pub(crate) fn handle(
     transactions: &mut Transactions,
     catalogue: &Catalogue,
@@ -79,7 +81,7 @@ pub(crate) fn handle(
     ))
 }
 
-/// A read has ended.
+/// Handles the result of a store read.
 pub(in crate::broker) fn on_read_done(core: &mut Core, result: TransactionReadResult, actions: &mut Vec<Action>) {
     let Core { transactions, metadata: catalogue, turn, .. } = core;
     let destination = |topic: &str, queue, at| catalogue.destination_queue(turn, topic, queue, at);
@@ -90,7 +92,8 @@ pub(in crate::broker) fn on_read_done(core: &mut Core, result: TransactionReadRe
     }
 }
 
-/// An append has ended; whoever waits for it is answered when it is as safe as a message.
+/// Handles the result of an append. A waiting client gets its response once the records are as durable as a sent
+/// message must be.
 pub(in crate::broker) fn on_write_done(
     core: &mut Core,
     write: TransactionWrite,
@@ -106,7 +109,7 @@ pub(in crate::broker) fn on_write_done(
         catalogue.topics.get_or_create(turn.time.wall, TRANSACTION_CHECK_MAX_TIME, 1, false, 0);
     }
     if let (false, Err(error)) = (write.expects_response, &result) {
-        tracing::warn!(broker = %turn.identity, %error, "a transaction stays open until the next round of checks");
+        tracing::warn!(broker = %turn.identity, %error, "cannot write a transaction record; the transaction stays open until the next check round");
     }
     let (to, expects_response) = (write.to, write.expects_response);
     transactions.on_write_done(turn, write, result.as_ref().ok());
@@ -124,14 +127,14 @@ pub(in crate::broker) fn on_write_done(
     }
 }
 
-/// Their share of a turn: questions to producers, reads, offsets.
+/// Runs the transaction work of a turn: sends check-backs, starts reads and saves checkpoint offsets.
 pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     let role = match (core.ha.is_delivering(&core.turn), core.turn.is_slave()) {
         (false, _) => TransactionRole::None,
         (true, false) => TransactionRole::Leader,
         (true, true) => TransactionRole::ActingMaster,
     };
-    // Another leader may have ended what this one would ask about.
+    // Without a leader lease, another leader may already have ended the transactions that this one would check.
     let may_check = role == TransactionRole::Leader && core.ha.dledger_member().is_none_or(Member::has_leader_lease);
     let Core { transactions, clients, consumption, turn, .. } = core;
     while may_check && let Some((group, member_index, command)) = transactions.next_check(turn) {
@@ -157,7 +160,7 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
         transactions.checkpoint(turn, durable_end)
     {
         for (topic, offset) in [(TRANSACTION_HALF, halves), (TRANSACTION_OP_HALF, operations)] {
-            // No pull ever comes to follow an operator's reset.
+            // Discard an operator's offset reset, because this group never sends the pull that would apply it.
             consumption.offsets.take_reset(topic, GROUP, QueueId(0));
             consumption.offsets.commit(turn.time.wall, topic, GROUP, QueueId(0), offset);
         }

@@ -58,18 +58,18 @@ use records::{Fingerprint, PendingMessage, RecordBuilder};
 use replay::Replay;
 use table::{OpenHalf, OpenHalfTable};
 
-/// Transactions that may be open; more are refused.
+/// The maximum number of open transactions. Further ones are rejected.
 const OPEN_MAX: usize = 1_000_000;
 
-/// What a broker does about the transactions in its log.
+/// A broker's responsibility for the transactions in its commit log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TransactionRole {
-    /// Nothing: they are another one's.
+    /// Another broker is responsible for the transactions.
     #[default]
     None,
-    /// It ends them, and asks producers.
+    /// The broker ends transactions and sends check-backs.
     Leader,
-    /// It acts for its master and cannot write: it hands them to another master.
+    /// The broker is a slave acting as master. It cannot write, so it hands transactions to another master.
     ActingMaster,
 }
 
@@ -77,9 +77,9 @@ pub enum TransactionRole {
 #[derive(Default)]
 pub struct Transactions {
     role: TransactionRole,
-    /// Counts changes of the duty: what was read for an earlier one says nothing.
+    /// Incremented on every role change, so that results of earlier reads can be ignored.
     generation: u64,
-    /// Until the table has what was in the log when the duty began.
+    /// The running replay, until the table reflects the commit log as of the last role change.
     replay: Option<Replay>,
     table: OpenHalfTable,
     checker: Checker,
@@ -88,18 +88,18 @@ pub struct Transactions {
     /// Requests that wait until the table is complete.
     parked: Vec<Request>,
     recently_ended: RecentlyEnded,
-    /// Half messages whose copy is with the store.
+    /// The number of half message copies that are being appended.
     copies_in_flight: usize,
 }
 
-/// An append of this part.
+/// An append of transaction records that is in progress.
 #[derive(Debug)]
 pub struct TransactionWrite {
-    /// Who waits for it.
+    /// The request that waits for the append, if any.
     pub to: Option<RequestId>,
-    /// Whether somebody reads the answer, so that it must be safe.
+    /// Whether the client reads the response, in which case the records must be durable first.
     pub expects_response: bool,
-    /// The half message that it ends, out of the table meanwhile.
+    /// The half message that the append ends. It is out of the table during the append and is put back on failure.
     closed_half: Option<OpenHalf>,
     kind: WriteKind,
 }
@@ -121,7 +121,7 @@ enum WriteKind {
         sends_check: bool,
     },
     GiveUp(EndedTransaction),
-    /// Operations alone, for what has ended before.
+    /// Only op records, for transactions that have already ended.
     OpRecordOnly,
 }
 
@@ -141,13 +141,13 @@ impl TransactionWrite {
         TransactionWrite { to: None, expects_response: false, closed_half, kind }
     }
 
-    /// The topic in which a message becomes readable.
+    /// Returns the destination topic if the append commits a message.
     #[must_use]
     pub fn committed_topic(&self) -> Option<&Arc<str>> {
         if let WriteKind::Commit { topic, .. } = &self.kind { Some(topic) } else { None }
     }
 
-    /// Whether it only moves a half message to the end of the log.
+    /// Returns whether the append only copies a half message to the end of the commit log.
     #[must_use]
     pub fn is_copy_forward(&self) -> bool {
         self.to.is_none() && matches!(self.kind, WriteKind::Copy { sends_check: false, .. })
@@ -160,7 +160,7 @@ impl TransactionWrite {
     }
 }
 
-/// A half message on its way into the log.
+/// A half message that is being appended.
 #[derive(Debug)]
 pub struct PreparedHalf {
     topic: Arc<str>,
@@ -169,10 +169,10 @@ pub struct PreparedHalf {
 }
 
 impl Transactions {
-    /// Makes a half message of what a producer of `group` has sent.
+    /// Converts a message from a producer of `group` into a half message.
     ///
     /// # Errors
-    /// When transactions are switched off, or too many are open.
+    /// Fails if transactions are disabled or too many are open.
     pub fn prepare(&self, turn: &Turn, group: &str, message: &mut NewMessage) -> Result<PreparedHalf, Error> {
         if turn.config.requests.reject_transaction {
             return Err(Error::TransactionRejected { broker: turn.config.addresses.client.to_string() });
@@ -188,9 +188,9 @@ impl Transactions {
         Ok(PreparedHalf { topic, check_delay_millis, cached: self.table.to_cached(pending) })
     }
 
-    /// The half message is in the log.
+    /// Registers a half message as open after it was appended.
     pub fn on_prepared(&mut self, turn: &Turn, prepared: PreparedHalf, appended: &Appended) {
-        // A duty that begins later in this turn finds it there.
+        // If the broker becomes leader later in this turn, the replay finds the half message in the commit log.
         if self.role == TransactionRole::Leader {
             let half = self.new_half(prepared.topic, appended, turn.time.steady.plus(prepared.check_delay_millis));
             self.table.insert(OpenHalf { cached: prepared.cached, ..half });
@@ -203,7 +203,7 @@ impl Transactions {
         OpenHalf::new(topic, (appended.queue_offset, physical), self.checkpoints.max_op_offset(), due)
     }
 
-    /// Appends a message, if there is one, and behind it the operation of the half message that it ends.
+    /// Appends `message`, if given, followed by the op record of the half message that it ends.
     fn write(
         &mut self,
         turn: &Turn,
@@ -213,7 +213,8 @@ impl Transactions {
     ) {
         let open = written.closed_half.as_ref().map(|half| half.offset);
         let op_record = match written.kind {
-            // The transaction may have been given up, now or earlier. Only the rollback keeps a late commit or a resume from reviving it.
+            // The transaction may have been given up, now or earlier. Only an indexed rollback record keeps a late
+            // commit or a resume from reviving it.
             WriteKind::Rollback {
                 ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. },
                 ..
@@ -232,7 +233,7 @@ impl Transactions {
         effects.push(TransactionEffect::Append { messages, written: Box::new(written) });
     }
 
-    /// An append has ended; without a place it has failed, and its transaction is open as before.
+    /// Handles the result of an append. If `appended` is `None`, the append failed and the transaction is open again.
     pub fn on_write_done(&mut self, turn: &Turn, written: TransactionWrite, appended: Option<&Appended>) {
         self.copies_in_flight -= usize::from(matches!(written.kind, WriteKind::Copy { .. }));
         if let Some(ended) = written.kind.ended() {
@@ -261,7 +262,8 @@ impl Transactions {
         }
     }
 
-    /// What time and a change of the duty bring. `saved` gives the offsets of [`GROUP`].
+    /// Applies a role change and advances the replay, parked requests and check round. `saved` returns the offsets of
+    /// [`GROUP`].
     pub fn maintain(
         &mut self,
         turn: &Turn,
@@ -295,7 +297,8 @@ impl Transactions {
         };
     }
 
-    /// A read has ended. Returns a request that repeats an earlier decision: it succeeds once the log is safe up to its present end.
+    /// Handles the result of a store read. Returns a request that repeats an earlier decision; it succeeds once the
+    /// commit log is durable up to its current end.
     pub fn on_read_done(
         &mut self,
         turn: &Turn,
@@ -318,7 +321,7 @@ impl Transactions {
         None
     }
 
-    /// Whether what is not in the table is not open.
+    /// Returns whether the table contains every open transaction.
     fn is_complete(&self) -> bool {
         self.role == TransactionRole::Leader && self.replay.is_none() && self.copies_in_flight == 0
     }
@@ -333,7 +336,8 @@ impl Transactions {
         [round, self.checker.checks_deadline(turn), self.checkpoints.next_deadline()].into_iter().flatten().min()
     }
 
-    /// What has become of transactions, by topic; without a name, of all topics that have no counts of their own.
+    /// Returns the transaction counters by topic. The entry without a name sums up all topics that have no counters of
+    /// their own.
     #[must_use]
     pub fn counts(&self) -> Vec<(Option<Arc<str>>, TransactionCounts)> {
         self.table.counts.all()
@@ -345,16 +349,17 @@ impl Transactions {
     }
 }
 
-/// Given a topic, a queue and the position of a half message: the queue for its commit, none if the topic was deleted since, or an error while that is
-/// not known.
+/// Resolves the queue for a commit from the topic, queue and commit log offset of a half message. Returns `None` if the
+/// topic has since been deleted, or an error while its deletion is pending.
 pub type ResolveDestination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> Result<Option<QueueId>, Error>;
 
-/// How long rounds leave a new half message alone. A longer immunity only keeps them from asking.
+/// Returns how long check rounds skip a new half message. A longer immunity time suppresses only the check requests,
+/// not the copying.
 fn check_delay_millis(turn: &Turn, immunity: Option<i64>) -> i64 {
     turn.config.transactions.timeout_millis.min(immunity.unwrap_or(i64::MAX))
 }
 
-/// What the transaction state asks the broker to do.
+/// An action that the transaction state asks the broker to perform.
 #[derive(Debug)]
 pub enum TransactionEffect {
     /// Respond to a request.
@@ -370,7 +375,7 @@ pub enum TransactionEffect {
     Append {
         /// The records.
         messages: Append,
-        /// What they are for.
+        /// The purpose of the append.
         written: Box<TransactionWrite>,
     },
     /// Hand an open transaction to another master.

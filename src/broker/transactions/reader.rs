@@ -1,4 +1,4 @@
-//! What is read of the store for transactions, beside the turn.
+//! Store reads for transactions, which run outside the broker's turn.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{sys_flag, topic_name};
 use crate::store::{KeyQuery, NewMessage, ReadError, ReadMode, View};
 
-/// A read for a round ends with the body that reaches so many bytes.
+/// A read for a check round stops once the message bodies reach this total size.
 const DUE_BYTES_MAX: usize = 1 << 20;
 
 /// A half message to read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HalfLookup {
     pub(super) physical: PhysicalOffset,
-    /// Whether the index is asked what has become of it.
+    /// Whether to look up the transaction's outcome in the key index.
     pub(super) needs_outcome: bool,
 }
 
@@ -33,14 +33,14 @@ pub(super) enum ReadTarget {
     Due(Vec<(QueueOffset, HalfLookup)>),
 }
 
-/// The end of a read.
+/// The result of a store read for transactions.
 #[derive(Debug)]
 pub struct TransactionReadResult {
     pub(super) generation: u64,
     pub(super) payload: ReadPayload,
 }
 
-/// Half messages of a round; none where the log has it no more.
+/// The half messages read for a check round. An entry is `None` if the commit log no longer has the message.
 pub(super) type DueHalves = Vec<(QueueOffset, Option<StoredHalf>)>;
 
 #[derive(Debug)]
@@ -59,10 +59,12 @@ pub(super) struct StoredHalf {
     pub(super) outcome: TransactionOutcome,
 }
 
-/// How a transaction has ended. Where several apply, the greatest counts: one that was given up may be decided later.
+/// The outcome of a transaction. If several apply, the greatest wins, because a given-up transaction can still be
+/// decided later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TransactionOutcome {
-    /// Open, handed over, or rolled back before it was ever read; or the index was not asked, or is switched off.
+    /// The transaction is open, was handed over, or was rolled back before its half message was ever read from the
+    /// store. Also used if the index was not queried or is disabled.
     Unknown,
     GivenUp,
     RolledBack,

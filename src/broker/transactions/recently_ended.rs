@@ -1,4 +1,5 @@
-//! The latest ends of transactions. The index has them only after dispatch, and a read that began earlier does not know of them.
+//! Cache of recently ended transactions. The index contains an outcome only after dispatch, so a read that began
+//! earlier would miss it.
 
 use std::collections::VecDeque;
 
@@ -6,15 +7,15 @@ use super::reader::TransactionOutcome;
 use super::records::Fingerprint;
 use crate::protocol::ids::QueueOffset;
 
-/// Ends that are remembered.
+/// The maximum number of remembered transactions.
 const ENTRIES_MAX: usize = 4_096;
 
-/// The end of one transaction.
+/// An ended transaction and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EndedTransaction {
-    /// The half message that was named.
+    /// The queue offset of the half message that the commit, rollback or give-up referred to.
     pub(super) half_offset: QueueOffset,
-    /// None when the half message was never read, and so has no copies.
+    /// The fingerprint, or `None` if the half message was never read from the store and therefore has no copies.
     pub(super) fingerprint: Option<Fingerprint>,
     pub(super) outcome: TransactionOutcome,
 }
@@ -22,12 +23,12 @@ pub(super) struct EndedTransaction {
 #[derive(Default)]
 pub(super) struct RecentlyEnded {
     entries: VecDeque<EndedTransaction>,
-    /// How many of them are with the store.
+    /// The number of entries whose append is in progress.
     unwritten: usize,
 }
 
 impl RecentlyEnded {
-    /// An end is about to be appended.
+    /// Records an outcome that is about to be appended.
     pub(super) fn begin(&mut self, ended: EndedTransaction) {
         if self.entries.len() >= ENTRIES_MAX {
             self.entries.pop_front();
@@ -36,7 +37,7 @@ impl RecentlyEnded {
         self.unwritten += 1;
     }
 
-    /// Its append has succeeded or failed.
+    /// Records whether the append of an outcome succeeded. A failed one is forgotten.
     pub(super) fn finish(&mut self, ended: EndedTransaction, is_stored: bool) {
         self.unwritten -= 1;
         if !is_stored {
@@ -44,7 +45,7 @@ impl RecentlyEnded {
         }
     }
 
-    /// Whether all are in the log.
+    /// Returns whether all outcomes are in the commit log.
     pub(super) fn are_all_written(&self) -> bool {
         self.unwritten == 0
     }
@@ -57,7 +58,7 @@ impl RecentlyEnded {
         matching.map(|ended| ended.outcome).max().unwrap_or(TransactionOutcome::Unknown)
     }
 
-    /// Another leader may not have them.
+    /// Forgets all outcomes on a role change, because another leader's commit log may not contain them.
     pub(super) fn clear(&mut self) {
         self.entries.clear();
     }

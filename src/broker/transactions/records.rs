@@ -1,4 +1,4 @@
-//! The records of transactions as Java has them (`TransactionalMessageBridge`, `EndTransactionProcessor`).
+//! Transaction records in Java's format (`TransactionalMessageBridge`, `EndTransactionProcessor`).
 
 use std::sync::Arc;
 
@@ -16,27 +16,29 @@ use crate::protocol::short_text::ShortText;
 use crate::protocol::{message_id, sys_flag, topic_name};
 use crate::store::{AppendError, Appended, NewMessage};
 
-/// The only queue of the three topics.
+/// The only queue of each transaction topic (half messages, op records and given-up transactions).
 pub(super) const QUEUE: QueueId = QueueId(0);
 
-/// Where a half message is to go.
+/// The properties that hold a half message's destination.
 const DESTINATION_KEYS: [&str; 2] = [key::REAL_TOPIC, key::REAL_QUEUE_ID];
-/// Either of them tells a copy from what a producer has sent.
+/// The properties that distinguish a broker's copy from the half message that a producer sent. Either one is enough.
 const COPY_KEYS: [&str; 2] = [key::TRANSACTION_CHECK_TIMES, key::TRANSACTION_PREPARED_QUEUE_OFFSET];
-/// What a message has that was a half message before, and loses when it becomes one again.
+/// The properties that a broker adds to a half message. They are removed if the message is sent as a half message
+/// again.
 const BROKER_SET_KEYS: [&str; 5] =
     [key::TRANSACTION_ID, DESTINATION_KEYS[0], DESTINATION_KEYS[1], COPY_KEYS[0], COPY_KEYS[1]];
-/// Bytes that the count of checks adds to the properties of a copy, at most.
+/// The maximum number of bytes that the check count adds to the properties of a copy.
 const CHECK_COUNT_BYTES_MAX: usize = key::TRANSACTION_CHECK_TIMES.len() + 12;
-/// Bytes with which an operation names a half message.
+/// The maximum size of one half message offset in an op record.
 const OP_ENTRY_BYTES_MAX: usize = 20;
 
-/// What all copies of a half message and the committed message have in common. Java's copies do not say whose they are.
+/// A hash that all copies of a half message and the committed message share. It is needed because Java's copies do not
+/// refer to their original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
-    /// Of a record whose message is for `topic`.
+    /// Computes the fingerprint of a record whose real topic is `topic`.
     pub(super) fn from_record(record: &RecordView<'_>, topic: &str) -> Fingerprint {
         let id = record.property(key::UNIQ_KEY).unwrap_or_default();
         let identity = format!("{topic} {} {} {} {id}", record.born_timestamp, record.born_host, record.body_crc);
@@ -49,7 +51,7 @@ impl Fingerprint {
     }
 }
 
-/// What the properties of a message say of its transaction, read in one pass. What is missing is empty.
+/// The transaction properties of a message, parsed in one pass. Missing properties are empty strings.
 #[derive(Default)]
 pub(super) struct TransactionProperties<'m> {
     pub(super) group: &'m str,
@@ -57,7 +59,7 @@ pub(super) struct TransactionProperties<'m> {
     pub(super) topic: &'m str,
     queue: &'m str,
     immunity: &'m str,
-    /// One of [`BROKER_SET_KEYS`] is there.
+    /// Whether any of [`BROKER_SET_KEYS`] is present.
     was_stored: bool,
 }
 
@@ -83,17 +85,17 @@ impl<'m> TransactionProperties<'m> {
         QueueId(self.queue.parse().unwrap_or(0))
     }
 
-    /// How long after its birth it wants nobody to be asked, if it says so.
+    /// Returns the check immunity time, if set: how long after its born time the message must not be checked.
     pub(super) fn immunity_millis(&self) -> Option<i64> {
         let seconds: i64 = self.immunity.parse().ok()?;
         (seconds >= 0).then(|| seconds.saturating_mul(1_000))
     }
 }
 
-/// All that the end of a transaction needs of its half message.
+/// The parts of a half message that are needed to end its transaction.
 #[derive(Debug)]
 pub(super) struct PendingMessage {
-    /// In its real topic and queue.
+    /// The message, addressed to its real topic and queue.
     pub(super) message: NewMessage,
     pub(super) group: ShortText,
     pub(super) id: ShortText,
@@ -101,7 +103,7 @@ pub(super) struct PendingMessage {
 }
 
 impl PendingMessage {
-    /// Of one that was read from the log.
+    /// Builds the pending message from a half message that was read from the commit log.
     pub(super) fn from_half(turn: &Turn, half: NewMessage) -> PendingMessage {
         let props = TransactionProperties::parse(&half.properties);
         let (group, id, immunity_millis) = (props.group.into(), props.id.into(), props.immunity_millis());
@@ -111,7 +113,7 @@ impl PendingMessage {
         PendingMessage { message, group, id, immunity_millis }
     }
 
-    /// What consumers get of the half message that lies `at`.
+    /// Returns the committed message for consumers. `at` is the commit log offset of the half message.
     pub(super) fn into_committed(self, at: PhysicalOffset) -> NewMessage {
         let sys_flag = sys_flag::with_transaction(self.message.sys_flag, sys_flag::TRANSACTION_COMMIT);
         // TRAN_MSG stays, as in Java's record: clients derive the transaction id and the message type from it.
@@ -119,7 +121,7 @@ impl PendingMessage {
     }
 }
 
-/// The names of the topics, made once.
+/// Builds transaction records. It holds the topic names so that they are allocated only once.
 pub(super) struct RecordBuilder {
     half_topic: Arc<str>,
     op_topic: Arc<str>,
@@ -135,12 +137,15 @@ impl Default for RecordBuilder {
 }
 
 impl RecordBuilder {
-    /// Turns a message into its half message; `group` is asked about it, unless it names another one.
+    /// Turns a message into its half message. Check-backs go to `group`, unless the message's properties name another
+    /// producer group.
     pub(super) fn make_half(&self, message: &mut NewMessage, group: &str) -> Result<Box<PendingMessage>, Error> {
         let props = TransactionProperties::parse(&message.properties);
         let group = if props.group.is_empty() { group } else { props.group };
         if group.is_empty() || group.contains(['\u{1}', '\u{2}']) {
-            return Err(Error::MessageIllegal { reason: "a transaction needs a producer group to ask".to_owned() });
+            return Err(Error::MessageIllegal {
+                reason: "a transactional message needs a producer group for check-backs".to_owned(),
+            });
         }
         let mut digits = itoa::Buffer::new();
         let added = [
@@ -154,13 +159,13 @@ impl RecordBuilder {
             true => edit_properties(&message.properties, &BROKER_SET_KEYS, added),
             false => append_properties(&message.properties, added),
         };
-        // One that could not be copied would never be checked.
+        // Reserve space for the check count, because a half message that cannot be copied would never be checked.
         let size = properties.len() + CHECK_COUNT_BYTES_MAX;
         if size > properties::LENGTH_MAX {
             return Err(AppendError::PropertiesTooLarge { size }.into());
         }
         let (group, id, immunity_millis) = (group.into(), props.id.into(), props.immunity_millis());
-        // The destination stands last.
+        // The destination properties come last, so slicing them off gives the properties of the committed message.
         let as_sent =
             properties.slice(..properties.len() - encoded_len(&added[added.len() - DESTINATION_KEYS.len()..]));
         let half = NewMessage {
@@ -174,14 +179,14 @@ impl RecordBuilder {
         Ok(Box::new(PendingMessage { message, group, id, immunity_millis }))
     }
 
-    /// A half message again, about which producers were asked so often.
+    /// Builds a copy of a half message with its check count set to `checks`.
     pub(super) fn copy_half(&self, turn: &Turn, half: NewMessage, checks: i32) -> NewMessage {
         let properties =
             edit_properties(&half.properties, &COPY_KEYS, &[(key::TRANSACTION_CHECK_TIMES, &checks.to_string())]);
         NewMessage { topic: Arc::clone(&self.half_topic), store_host: turn.store_host(), properties, ..half }
     }
 
-    /// Says that these half messages are done with.
+    /// Builds an op record that marks these half messages as finished.
     pub(super) fn op_record(&self, turn: &Turn, halves: &[QueueOffset]) -> NewMessage {
         let mut body = String::with_capacity(halves.len() * OP_ENTRY_BYTES_MAX);
         for offset in halves {
@@ -203,7 +208,7 @@ impl RecordBuilder {
     }
 }
 
-/// An operation that the index finds as the rollback of a transaction.
+/// Adds the index key that identifies an op record as the rollback of a transaction.
 pub(super) fn as_rollback(op_record: NewMessage, fingerprint: Fingerprint) -> NewMessage {
     NewMessage {
         properties: append_properties(&op_record.properties, &[(key::KEYS, &fingerprint.rollback_key())]),
@@ -211,18 +216,18 @@ pub(super) fn as_rollback(op_record: NewMessage, fingerprint: Fingerprint) -> Ne
     }
 }
 
-/// The half messages that an operation names: one before 5.0, a list since.
+/// Returns the half message offsets in an op record's body: a single offset before RocketMQ 5.0, and a list since.
 pub(super) fn parse_op_offsets(op_record: &[u8]) -> impl Iterator<Item = QueueOffset> {
     let list = std::str::from_utf8(op_record).unwrap_or_default();
     list.split(',').filter_map(|offset| offset.parse().ok().map(QueueOffset))
 }
 
-/// A half message about which nobody is asked any more.
+/// Moves a half message to the topic of given-up transactions, which are no longer checked.
 pub(super) fn to_given_up(turn: &Turn, half: NewMessage) -> NewMessage {
     NewMessage { topic: topic_name::TRANSACTION_CHECK_MAX_TIME.into(), store_host: turn.store_host(), ..half }
 }
 
-/// The question to a producer about a half message that was just stored.
+/// Builds the check-back request for a stored half message.
 pub(super) fn check_request(turn: &Turn, half: &NewMessage, stored: &Appended) -> Option<Command> {
     let props = TransactionProperties::parse(&half.properties);
     let (topic, physical) = (props.topic, *stored.physical.first()?);
@@ -245,17 +250,17 @@ pub(super) fn check_request(turn: &Turn, half: &NewMessage, stored: &Appended) -
     Some(command)
 }
 
-/// Whether a broker has made this half message of another one.
+/// Returns whether a half message is a broker's copy of an earlier one.
 pub(super) fn is_copy(half: &RecordView<'_>) -> bool {
     COPY_KEYS.iter().any(|name| half.property(name).is_some())
 }
 
-/// A property; empty when there is none.
+/// Returns the value of a property, or an empty string if it is missing.
 pub(super) fn property<'m>(message: &'m NewMessage, name: &str) -> &'m str {
     properties::get_stored(&message.properties, name).unwrap_or_default()
 }
 
-/// Properties without some and with others.
+/// Returns `original` without the `removed` properties and with those in `set` added or replaced.
 fn edit_properties(original: &[u8], removed: &[&str], set: &[(&str, &str)]) -> Bytes {
     let is_dropped =
         |name: &[u8]| removed.iter().chain(set.iter().map(|(name, _)| name)).any(|dropped| dropped.as_bytes() == name);
@@ -266,7 +271,7 @@ fn edit_properties(original: &[u8], removed: &[&str], set: &[(&str, &str)]) -> B
     append_properties(&kept, set)
 }
 
-/// Properties that end with a separator, and others behind them.
+/// Appends properties to `original`, which must be empty or end with a separator.
 fn append_properties(original: &[u8], added: &[(&str, &str)]) -> Bytes {
     let mut text = Vec::with_capacity(original.len() + encoded_len(added));
     text.extend_from_slice(original);

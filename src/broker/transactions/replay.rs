@@ -1,5 +1,7 @@
-//! Which transactions are open, found by reading the log. The two queues would not do: Java writes operations seconds after the
-//! commits, and not at all when it stops meanwhile.
+//! Commit log replay that finds the open transactions.
+//!
+//! The half message and op queues alone are not enough: Java writes op records seconds after the commits, and never
+//! writes them if it stops in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,21 +21,21 @@ use crate::protocol::sys_flag;
 use crate::protocol::topic_name::{TRANSACTION_CHECK_MAX_TIME, TRANSACTION_HALF, TRANSACTION_OP_HALF};
 use crate::store::{ReadError, ReadMode, View};
 
-/// Bytes of the log for one turn.
+/// The number of commit log bytes replayed per turn.
 const CHUNK_BYTES: i64 = 4 << 20;
 /// A read that has failed is tried again after this long.
 const RETRY_MILLIS: i64 = 1_000;
-/// Half messages in one operation: 1 KiB at most.
+/// The maximum number of half message offsets in one op record, which keeps its body within 1 KiB.
 const OFFSETS_PER_OP_RECORD_MAX: usize = 48;
 
-/// Where a piece begins.
+/// The start of a chunk: the queue offset of a half message, or a commit log offset.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ReplayStart {
     Half(QueueOffset),
     Log(PhysicalOffset),
 }
 
-/// What a part of the log says, and where the next one begins.
+/// The transaction records in one chunk of the commit log, and the offset of the next chunk.
 #[derive(Debug)]
 pub(super) struct ReplayChunk {
     entries: Vec<ReplayEntry>,
@@ -56,20 +58,21 @@ struct ReplayedHalf {
     immunity_millis: Option<i64>,
     fingerprint: Fingerprint,
     is_copy: bool,
-    /// Java's copy of one that is immune names the first, and ends with the operation of that.
+    /// The queue offset of the original, which Java stores in its copy of an immune half message. The original's op
+    /// record also ends the copy.
     original_offset: Option<QueueOffset>,
 }
 
-/// A reading of the log that is under way.
+/// A commit log replay in progress.
 #[derive(Default)]
 pub(super) struct Replay {
     end: PhysicalOffset,
-    /// None until the log is dispatched up to the end.
+    /// The start of the next chunk, or `None` until the commit log is dispatched up to `end`.
     next: Option<ReplayStart>,
-    /// When to read; none while a read runs.
+    /// The time of the next read, or `None` while a read is running.
     due: Option<Moment>,
     originals: BTreeMap<QueueOffset, Fingerprint>,
-    /// Half messages that are done with and have no operation: Java would ask about them again.
+    /// Finished half messages that have no op record. A Java broker would check them again.
     missing_op_records: BTreeSet<QueueOffset>,
 }
 
@@ -95,10 +98,10 @@ impl Transactions {
             let [halves, operations] =
                 [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, QUEUE));
             let saved = saved();
-            // Offsets of a longer log may have passed half messages whose ends are not in this one.
+            // Offsets saved with a longer commit log may have passed half messages that are still open in this one.
             let is_ahead = saved.half_offset > halves.max || saved.op_offset > operations.max;
             let trusted = if is_ahead { CheckpointOffsets::default() } else { saved };
-            // Those in the table have come since the duty began.
+            // Half messages already in the table arrived after the role change and need no replay.
             let inherited = self.table.iter_after(None).next().map_or(halves.max, |half| half.offset.min(halves.max));
             let from = CheckpointOffsets {
                 half_offset: trusted.half_offset.max(halves.min).min(inherited),
@@ -135,7 +138,7 @@ impl Transactions {
                 (replay.next, replay.due) = (Some(ReplayStart::Log(next)), Some(turn.time.steady));
             }
             Err(reason) => {
-                tracing::warn!(broker = %turn.identity, reason, "open transactions not read, will be tried again");
+                tracing::warn!(broker = %turn.identity, reason, "cannot read open transactions from the commit log; the read will be retried");
                 replay.due = Some(turn.time.steady.plus(RETRY_MILLIS));
             }
         }
@@ -209,7 +212,7 @@ pub(super) fn read_chunk(
 ) -> Result<ReplayChunk, ReadError> {
     let from = match start {
         ReplayStart::Log(position) => position,
-        // Where it has expired or is damaged, the whole log is read.
+        // If the half message's queue entry has expired or is corrupt, replay the whole commit log.
         ReplayStart::Half(offset) => {
             view.queue_unit(TRANSACTION_HALF, QUEUE, offset, read_mode)?.map_or(PhysicalOffset(0), |unit| unit.physical)
         }
@@ -222,7 +225,7 @@ pub(super) fn read_chunk(
 fn collect_entries(record: &RecordView<'_>, entries: &mut Vec<ReplayEntry>) {
     let real_topic = || record.property(key::REAL_TOPIC).unwrap_or_default();
     match (sys_flag::transaction(record.sys_flag), record.topic) {
-        // How the store marks a damaged record.
+        // The store uses the rollback flag to mark a corrupt record.
         (sys_flag::TRANSACTION_ROLLBACK, _) => {}
         (_, TRANSACTION_HALF) => entries.push(ReplayEntry::Half(ReplayedHalf {
             topic: real_topic().into(),
@@ -236,7 +239,7 @@ fn collect_entries(record: &RecordView<'_>, entries: &mut Vec<ReplayEntry>) {
                 .and_then(|original_offset| original_offset.parse().ok())
                 .map(QueueOffset),
         })),
-        // A damaged digit would end another transaction.
+        // Verify the CRC, because a corrupt digit would end the wrong transaction.
         (_, TRANSACTION_OP_HALF) if crate::protocol::record::body_crc(record.body) == record.body_crc => {
             entries.extend(records::parse_op_offsets(record.body).map(ReplayEntry::OpRecord));
         }

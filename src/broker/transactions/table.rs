@@ -1,4 +1,4 @@
-//! The half messages that are open.
+//! The table of open half messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -10,26 +10,26 @@ use super::records::{Fingerprint, PendingMessage};
 use crate::broker::metrics::transactions::TransactionMetrics;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 
-/// Bytes of new half messages that stay in memory: most are committed within milliseconds, and need not be read for it.
+/// The cache size for new half messages. Most are committed within milliseconds, and caching saves reading them back.
 const CACHE_BYTES_MAX: usize = 4 << 20;
-/// A longer one is always read.
+/// The size limit for a cached message. Larger ones are always read from the store.
 const CACHED_MESSAGE_BYTES_MAX: usize = 64 << 10;
 
 /// An open transaction.
 #[derive(Debug)]
 pub(super) struct OpenHalf {
-    /// Where its message is to go.
+    /// The real topic of the message.
     pub(super) topic: Arc<str>,
     pub(super) offset: QueueOffset,
     pub(super) physical: PhysicalOffset,
-    /// No operation before this one is about it, or about a later half message.
+    /// No op record below this offset refers to this half message or a later one.
     pub(super) op_offset: QueueOffset,
-    /// Rounds leave it alone until then.
+    /// Check rounds skip the half message until this time.
     pub(super) due: Moment,
-    /// Known of all that was read from the log.
+    /// The fingerprint, which is known for every half message that was read from the commit log.
     pub(super) fingerprint: Option<Fingerprint>,
     pub(super) is_copy: bool,
-    /// It was in the log when the duty began.
+    /// Whether the half message was already in the commit log at the last role change.
     pub(super) is_inherited: bool,
     pub(super) cached: Option<Box<PendingMessage>>,
 }
@@ -80,12 +80,13 @@ impl OpenHalfTable {
         self.open.get(&offset)
     }
 
-    /// Those behind one, oldest first.
+    /// Iterates over the half messages after `offset`, oldest first.
     pub(super) fn iter_after(&self, offset: Option<QueueOffset>) -> impl Iterator<Item = &OpenHalf> {
         self.open.range((offset.map_or(Unbounded, Excluded), Unbounded)).map(|(_, half)| half)
     }
 
-    /// Those with a fingerprint, oldest first: one, unless a producer has sent the very same twice in a millisecond.
+    /// Iterates over the half messages with this fingerprint, oldest first. There is at most one, unless a producer
+    /// sent an identical message twice within a millisecond.
     pub(super) fn with_fingerprint(&self, fingerprint: Fingerprint) -> impl Iterator<Item = &OpenHalf> {
         let keys = self.by_fingerprint.range((fingerprint, QueueOffset(0))..);
         keys.take_while(move |(other, _)| *other == fingerprint).filter_map(|(_, offset)| self.get(*offset))
@@ -96,7 +97,8 @@ impl OpenHalfTable {
         self.with_fingerprint(fingerprint).find(|half| half.is_copy)
     }
 
-    /// The message with a body of its own, if there is room: a request's body holds on to all that was read with it.
+    /// Prepares a message for caching, or returns `None` if it does not fit. The body is copied, because a request body
+    /// keeps its whole network read buffer alive.
     pub(super) fn to_cached(&self, mut pending: Box<PendingMessage>) -> Option<Box<PendingMessage>> {
         let fits = memory_size(&pending) <= CACHED_MESSAGE_BYTES_MAX && self.cached_bytes < CACHE_BYTES_MAX;
         fits.then(|| {
@@ -105,7 +107,7 @@ impl OpenHalfTable {
         })
     }
 
-    /// The message that was kept; from now on it has to be read.
+    /// Removes and returns the cached message. Later requests must read it from the store.
     pub(super) fn take_cached(&mut self, offset: QueueOffset) -> Option<Box<PendingMessage>> {
         let cached = self.open.get_mut(&offset)?.cached.take()?;
         self.cached_bytes -= memory_size(&cached);
@@ -132,7 +134,7 @@ impl OpenHalfTable {
         Some(half)
     }
 
-    /// Nothing is open here; the totals stay.
+    /// Removes all open half messages but keeps the cumulative counters.
     pub(super) fn clear(&mut self) {
         self.counts.clear_open_counts();
         *self = OpenHalfTable { counts: std::mem::take(&mut self.counts), ..OpenHalfTable::default() };

@@ -1,4 +1,4 @@
-//! The one task that decides: every envelope, every roster and every end passes through it, so nothing overtakes.
+//! The transport's actor. All envelopes, rosters and stop events pass through this one task, which keeps them in order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use crate::env::sleep_or_pending;
 use crate::env::{Env, Stream, TaskKind};
 use crate::protocol::raft::{Envelope, Frame, Greeting, Roster};
 
-/// Envelopes that may wait for one stream; those that find no place are dropped.
+/// Maximum number of envelopes queued for one stream; further ones are dropped.
 const QUEUE_MAX: usize = 1_024;
 
-/// Envelopes of brokers that are taken at a time.
+/// Maximum number of envelopes from local brokers that the actor takes in one batch.
 const BATCH_MAX: usize = 256;
 
-/// What the owner hears.
+/// An input of the transport actor.
 pub(super) enum Event {
     MemberStarted { group_member: GroupMember, peers: Vec<Peer>, member: Arc<dyn MemberSink> },
     PeersChanged { group_member: GroupMember, peers: Vec<Peer> },
@@ -111,7 +111,7 @@ impl TransportActor {
             }
             Event::PeersChanged { group_member, peers } => self.plan.update_peers(&group_member, peers, now),
             Event::MemberStopped { group_member } => {
-                // What it has said goes before the news of its end.
+                // Route the member's last envelopes before its peers learn that it has stopped.
                 while let Ok(envelope) = self.envelopes.try_recv() {
                     self.route_outgoing(envelope);
                 }
@@ -144,7 +144,7 @@ impl TransportActor {
         self.execute(actions);
     }
 
-    /// An envelope of a member of this process.
+    /// Routes an envelope sent by a member of this process.
     fn route_outgoing(&self, envelope: Envelope) {
         let Envelope { group, from, to, message } = &envelope;
         let member_of_group = |member| GroupMember { group: Arc::clone(group), member };
@@ -166,7 +166,7 @@ impl TransportActor {
         Counters::add(counter, 1);
     }
 
-    /// An envelope from another container.
+    /// Delivers an envelope received from another container.
     fn deliver_incoming(&self, stream: StreamId, Envelope { group, from, to, message }: Envelope) {
         let (sender, recipient) =
             (GroupMember { group: Arc::clone(&group), member: from }, GroupMember { group, member: to });
@@ -184,11 +184,11 @@ impl TransportActor {
         for action in actions {
             match action {
                 Action::Dial { address } => self.dial(address),
-                // Its task ends when its envelopes do.
+                // Dropping the envelope sender ends the stream's task.
                 Action::Close { stream } => drop(self.streams.remove(&stream)),
                 Action::NotifyStopped { to, member } => {
                     if let Some(recipient) = self.members.get(&to) {
-                        tracing::debug!(group = %to.group, member = %to.member, gone = %member, "a member has ended");
+                        tracing::debug!(group = %to.group, member = %to.member, gone = %member, "a group member has stopped");
                         recipient.on_peer_stopped(member);
                     }
                 }
@@ -213,7 +213,7 @@ impl TransportActor {
         drop(self.env.tasks.spawn(TaskKind::Members, &self.name, task));
     }
 
-    /// Keeps a connection that is wanted; another one is closed.
+    /// Starts the task of a connection that the plan accepted. Without an `id` the connection is closed.
     fn open(&mut self, id: Option<StreamId>, stream: Stream, greeting: Option<Greeting>) {
         let Some(id) = id else { return };
         let (queue, envelopes) = mailbox::bounded(QUEUE_MAX);

@@ -1,4 +1,4 @@
-//! The port of a member: tells streams of containers from connections for the log by their first four bytes.
+//! Listener on a member's port. The first four bytes distinguish container streams from replication connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use crate::env::mailbox::Sender;
 use crate::env::{AcceptedConnection, Acceptor, ConnectionLimit, Stream, TaskKind, Tasks, WhenFull};
 use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting};
 
-/// How long a connection may take to say what it is. A Java slave speaks after 5 s.
+/// Time that a connection has to send its first bytes. A Java slave sends its first bytes after 5 s.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Connections of one port that have not said what they are; more are closed.
+/// Maximum number of unidentified connections per port; further ones are closed.
 const UNIDENTIFIED_MAX: u64 = 64;
 
-/// Pause when less than four bytes have come.
+/// Delay before peeking again when fewer than four bytes have arrived.
 const PEEK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The port of one member.
@@ -32,9 +32,12 @@ pub(super) struct MemberListener {
 }
 
 impl MemberListener {
-    /// Accepts until the tasks are told to end.
+    /// Accepts connections until the tasks are cancelled.
     pub(super) async fn run(self, listener: TcpListener) {
-        let limit = ConnectionLimit::new(UNIDENTIFIED_MAX, WhenFull::Close("too many do not say what they are"));
+        let limit = ConnectionLimit::new(
+            UNIDENTIFIED_MAX,
+            WhenFull::Close("too many connections have not identified themselves"),
+        );
         let mut acceptor = Acceptor::new(listener, &self.owner, &limit);
         loop {
             let result = tokio::select! {
@@ -53,11 +56,13 @@ impl MemberListener {
             () = self.tasks.cancelled() => None,
             sorted = tokio::time::timeout(IDENTIFY_TIMEOUT, classify(stream)) => sorted.ok().flatten(),
         };
-        // It is known now, and counted by who gets it.
+        // The connection is no longer unidentified; its recipient counts it from here on.
         drop(permit);
         match classified {
             Some(classified) => self.forward(classified).await,
-            None => tracing::debug!(broker = %self.owner, %remote, "neither a member nor a slave, closed"),
+            None => {
+                tracing::debug!(broker = %self.owner, %remote, "closed a connection that is from neither a member nor a slave")
+            }
         }
     }
 
@@ -70,15 +75,15 @@ impl MemberListener {
             None => {
                 if let Err(refused) = self.handoff.try_send(stream) {
                     let remote = refused.into_inner().remote();
-                    tracing::debug!(broker = %self.owner, %remote, "the broker takes no connection for the log now");
+                    tracing::debug!(broker = %self.owner, %remote, "the broker cannot accept a replication connection now; closed it");
                 }
             }
         }
     }
 }
 
-/// The connection with its container when it is a stream of one, whose greeting was read; none when it is nothing at all. Of a connection for the log
-/// nothing was read.
+/// Identifies a connection. For a container stream, consumes the greeting and returns the container's id too. For a
+/// replication connection, consumes nothing. Returns `None` if the connection ends early or its greeting is invalid.
 async fn classify(mut stream: Stream) -> Option<(Stream, Option<ContainerId>)> {
     let mut first = [0; 4];
     loop {
@@ -97,7 +102,7 @@ async fn classify(mut stream: Stream) -> Option<(Stream, Option<ContainerId>)> {
     let greeting = match Greeting::decode(&greeting) {
         Ok(greeting) => greeting,
         Err(error) => {
-            tracing::warn!(%error, "a container cannot be understood");
+            tracing::warn!(%error, "cannot decode the greeting of a container; closing the connection");
             return None;
         }
     };

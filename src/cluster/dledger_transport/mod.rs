@@ -1,24 +1,29 @@
-//! How the members of DLedger groups speak to each other: within the container directly, between two containers over one stream for all groups.
+//! Message transport between members of DLedger groups: direct within a container, and over one stream for all groups
+//! between two containers.
 //!
 //! ```text
-//!  broker --Envelope--\                                                          /--> broker of this process (deliver, gone)
-//!  broker --Envelope---+--> owner task: plan (pure) -- who is where -------------+
-//!  a member's port --connection--> greeting --\                               \--> stream (writer) --> other container
-//!  dial -------------------------> greeting ---+--> stream (reader): roster, envelopes, lost --> owner task
+//!  broker --Envelope--\                                     /--> broker of this process (deliver, on_peer_stopped)
+//!  broker --Envelope---+--> actor: plan (pure) routes it --+
+//!                                                           \--> stream (writer) --> other container
+//!  a member's port --connection--> greeting --\
+//!  dial -------------------------> greeting ---+--> stream (reader): roster, envelopes, closed --> actor
 //! ```
 //!
-//! - A stream begins with a greeting that names the container's process, then a roster of the members in it, and the roster again whenever
-//!   it changes. So a container that knows the address of one member learns of all of them, and one stream carries all groups.
-//! - Who dials: whoever misses a member, at once and then with pauses of up to a second. Of two streams between two containers the one dialed by
-//!   that with the lower number stays; of two dialed by the same side the newer. Both sides decide alike.
-//! - A member has ended for certain when its container says so, when another process has its place, or when its stream was closed and its port
-//!   refuses: only then the others are told ([`MemberSink::on_peer_stopped`]), after everything it has said.
-//! - Envelopes are dropped where a queue is full or nobody knows the way: Raft says everything again.
+//! - A stream begins with a greeting that identifies the container's process, followed by a roster (the list of its
+//!   members), which is sent again whenever it changes. A container that knows one member's address therefore learns of
+//!   all of them, and one stream carries all groups.
+//! - A container dials every peer that it has no route to, immediately and then with a backoff of up to one second. If
+//!   two containers have dialed each other, the stream dialed by the one with the lower id stays. Of two streams dialed
+//!   by the same side, the newer stays. Both sides reach the same decision.
+//! - A member has certainly stopped when its container reports that, when it appears in another process, or when its
+//!   stream was closed and its port refuses connections. Only then are its peers notified
+//!   ([`MemberSink::on_peer_stopped`]), after all its messages have been delivered.
+//! - Envelopes are dropped when a queue is full or no route is known, because Raft retransmits.
 //!
-//! Invariants: one task decides, so that nothing overtakes; envelopes are taken only from a container that has said its sender is in it, for a member
-//! that is here and has the sender among its peers; everything from the network is bounded (frames, rosters, streams), and what is not the
-//! protocol ends that connection and nothing else; a stream that is silent for two seconds is closed.
-//! Must not know: terms, votes, logs.
+//! Invariants: one task makes all decisions, which preserves order. An envelope is accepted only from a container whose
+//! roster lists the sender, and only for a local member that has the sender as a peer. All network input is bounded
+//! (frames, rosters, streams), and a protocol violation closes only that connection. A stream that is silent for two
+//! seconds is closed. This module must not know about terms, votes or logs.
 
 mod actor;
 mod listener;
@@ -43,58 +48,59 @@ use crate::replication::link::local::LocalLink;
 use actor::{Event, TransportActor};
 use listener::MemberListener;
 
-/// Envelopes of brokers that may wait for the owner task; a broker that finds no place drops its envelope.
+/// Maximum number of envelopes queued for the actor; a broker drops its envelope when the queue is full.
 const ENVELOPES_WAITING_MAX: usize = 4_096;
 
-/// News of streams and members that may wait for the owner task; whoever brings them waits.
+/// Maximum number of stream and member events queued for the actor; senders wait when the queue is full.
 const EVENTS_WAITING_MAX: usize = 256;
 
-/// Connections for the log that may wait for a member's broker.
+/// Maximum number of replication connections queued for a member's broker.
 const HANDOFF_QUEUE_MAX: usize = 16;
 
-/// Where connections go that are no streams of containers.
+/// Passes connections that are not container streams to the member's broker.
 pub(crate) type HandoffSender = Sender<Stream>;
 
-/// Such a place, and where its connections come out.
+/// Creates the channel that passes replication connections to a broker.
 pub(crate) fn handoff() -> (HandoffSender, Receiver<Stream>) {
     mailbox::bounded(HANDOFF_QUEUE_MAX)
 }
 
-/// A member in this process, as those who bring it envelopes see it. Neither call waits; what has no place is dropped.
+/// The receiving side of a member in this process. Neither method blocks; input is dropped if the member's queue is
+/// full.
 pub(crate) trait MemberSink: Send + Sync {
-    /// Another member says something.
+    /// Delivers a message from another member.
     fn deliver(&self, from: MemberId, message: Message);
 
-    /// Another member has ended for certain; everything it has said was delivered before.
+    /// Reports that another member has certainly stopped. All its messages were delivered before this call.
     fn on_peer_stopped(&self, member: MemberId);
 }
 
-/// Which member of which group.
+/// Identifies one member of one group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupMember {
     /// `dLegerGroup`.
     pub(crate) group: Arc<str>,
-    /// Its number.
+    /// The member's id within the group.
     pub(crate) member: MemberId,
 }
 
-/// What the transport has done, for metrics.
+/// Transport counters for metrics.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
-    /// Streams to other containers now.
+    /// Streams currently open to other containers.
     pub(crate) streams: AtomicU64,
     /// Envelopes given to members of this process, whether they came from one or over a stream.
     pub(crate) delivered: AtomicU64,
     /// Envelopes given to streams.
     pub(crate) sent: AtomicU64,
-    /// Envelopes without a way, or beyond a limit, or from where they cannot come from.
+    /// Envelopes dropped because of a missing route, a full queue or an invalid sender.
     pub(crate) dropped: AtomicU64,
 }
 
 /// The local links of the members in this process, by group.
 type LocalLinks = BTreeMap<Arc<str>, BTreeMap<MemberId, LocalLink>>;
 
-/// The transport of one container; clones are the same.
+/// Handle to the transport of one container; clones share the same transport.
 #[derive(Clone)]
 pub(crate) struct DledgerTransport {
     envelopes: Sender<Envelope>,
@@ -105,7 +111,7 @@ pub(crate) struct DledgerTransport {
 }
 
 impl DledgerTransport {
-    /// A transport without members; it does nothing until the first one comes.
+    /// Starts a transport without members; it is idle until the first one registers.
     pub(crate) fn start(env: &Env) -> DledgerTransport {
         let (envelopes, envelope_receiver) = mailbox::bounded(ENVELOPES_WAITING_MAX);
         let (events, event_receiver) = mailbox::bounded(EVENTS_WAITING_MAX);
@@ -115,7 +121,7 @@ impl DledgerTransport {
         DledgerTransport { envelopes, events, local_links: Arc::default(), counters, tasks: env.tasks }
     }
 
-    /// Where brokers put their envelopes.
+    /// Returns the sender for brokers' outgoing envelopes.
     pub(crate) fn envelopes(&self) -> Sender<Envelope> {
         self.envelopes.clone()
     }
@@ -124,16 +130,18 @@ impl DledgerTransport {
         &self.counters
     }
 
-    /// Accepts on the port of a member until `tasks` end: streams of containers are kept, all other connections go to `hand`.
+    /// Accepts connections on a member's port until `tasks` are cancelled. The transport keeps container streams and
+    /// passes all other connections to `handoff`.
     ///
-    /// A member accepts when it has come: whoever dials one that is still opening its store waits for a greeting.
+    /// A member starts accepting only once it is up, so a container that dials a member which is still opening its
+    /// store waits for the greeting.
     pub(crate) fn listen(&self, owner: &Arc<str>, listener: TcpListener, tasks: &Tasks, handoff: HandoffSender) {
         let port =
             MemberListener { owner: Arc::clone(owner), tasks: tasks.clone(), events: self.events.clone(), handoff };
         drop(tasks.spawn(TaskKind::Listener, owner, port.run(listener)));
     }
 
-    /// A member has started.
+    /// Registers a member that has started.
     pub(crate) async fn register(
         &self,
         group_member: &GroupMember,
@@ -150,12 +158,12 @@ impl DledgerTransport {
         self.send_event(Event::MemberStarted { group_member: group_member.clone(), peers, member }).await;
     }
 
-    /// The peers of a member have changed.
+    /// Replaces the peers of a member.
     pub(crate) async fn update_peers(&self, group_member: &GroupMember, peers: Vec<Peer>) {
         self.send_event(Event::PeersChanged { group_member: group_member.clone(), peers }).await;
     }
 
-    /// A member has ended: nothing of it runs any more.
+    /// Unregisters a member whose tasks have all ended.
     pub(crate) async fn unregister(&self, group_member: &GroupMember) {
         self.local_links.send_modify(|local_links| {
             if let Some(group) = local_links.get_mut(&group_member.group) {
@@ -166,7 +174,7 @@ impl DledgerTransport {
         self.send_event(Event::MemberStopped { group_member: group_member.clone() }).await;
     }
 
-    /// Signals whenever a member comes to this process or leaves it.
+    /// Returns a receiver that is notified whenever a member of this process starts or stops.
     pub(crate) fn local_links(&self) -> watch::Receiver<LocalLinks> {
         self.local_links.subscribe()
     }
@@ -178,7 +186,7 @@ impl DledgerTransport {
         others
     }
 
-    /// Closes all streams; envelopes go nowhere from now on.
+    /// Closes all streams; later envelopes are dropped.
     pub(crate) async fn stop(&self) {
         self.tasks.cancel();
         self.tasks.ended().await;

@@ -1,4 +1,5 @@
-//! Who is where, who is to be dialed when, which of two streams stays: pure.
+//! Pure state of the transport: the location of each member, the dial schedule, and the choice between duplicate
+//! streams.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,31 +8,32 @@ use super::GroupMember;
 use crate::config::Peer;
 use crate::protocol::raft::{Incarnation, MemberId, Roster};
 
-/// First pause after an attempt that failed; doubles.
+/// Delay after the first failed dial; it doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
-/// Longest pause.
+/// Maximum delay between dials.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Streams of one container; a group has a handful of members, and a container that shares no group with this one is not kept.
+/// Maximum number of streams of one container. A group has only a few members, and streams to containers that share no
+/// group with this one are closed.
 pub(super) const STREAMS_MAX: usize = 256;
 
-/// One stream, in the order they were opened.
+/// Identifies a stream; ids increase in the order of opening.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StreamId(pub u64);
 
-/// Which process is at the other end.
+/// Identifies a container's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ContainerId(pub u128);
 
-/// What is to be done.
+/// An effect for the actor to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Connect; answered by [`TransportPlan::opened`] or [`TransportPlan::dial_failed`].
+    /// Connect, and report the result to [`TransportPlan::opened`] or [`TransportPlan::dial_failed`].
     Dial { address: String },
-    /// Close it; [`TransportPlan::closed`] is not needed any more.
+    /// Close the stream; there is no need to call [`TransportPlan::closed`] afterwards.
     Close { stream: StreamId },
-    /// Tell a member of this process that another one has ended.
+    /// Notify the local member `to` that `member` has stopped.
     NotifyStopped { to: GroupMember, member: MemberId },
 }
 
@@ -42,16 +44,16 @@ pub(super) enum NextHop {
     Local,
     /// Over this stream.
     Stream(StreamId),
-    /// Nowhere.
+    /// No route is known.
     None,
 }
 
-/// How an attempt to connect ended.
+/// The reason why a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DialError {
-    /// Nobody listens there.
+    /// The connection was refused, so no process listens at the address.
     Refused,
-    /// Anything else: nothing is known of who is there.
+    /// Any other failure; the peer may still be running.
     Other,
 }
 
@@ -62,19 +64,19 @@ struct LocalMember {
     incarnation: Incarnation,
 }
 
-/// Another container that was heard of.
+/// Another container that is or was connected.
 #[derive(Debug)]
 struct RemoteContainer {
-    /// None when it was closed.
+    /// `None` after the stream was closed.
     stream: Option<StreamId>,
     is_outbound: bool,
-    /// It has said who is in it.
+    /// Whether a roster has arrived on the current stream.
     has_roster: bool,
-    /// As it last said; kept when the stream is closed, for it may be the stream that ended and not the container.
+    /// The latest roster. It is kept when the stream closes, because the container may still be running.
     roster: Roster,
 }
 
-/// Where a member that is not here is looked for.
+/// Dial state for the address of a peer that has no route.
 #[derive(Debug)]
 struct DialTarget {
     dialing: bool,
@@ -98,7 +100,7 @@ impl TransportPlan {
         TransportPlan { container_id: me, local_members: own, containers, targets, opened: 0, incarnations: 0 }
     }
 
-    /// Who is here, as the other containers are to know it.
+    /// Returns the roster of local members to send to other containers.
     pub(super) fn roster(&self) -> Roster {
         let entry = |(group_member, own): (&GroupMember, &LocalMember)| {
             ((group_member.group.clone(), group_member.member), own.incarnation)
@@ -106,14 +108,14 @@ impl TransportPlan {
         Roster(self.local_members.iter().map(entry).collect())
     }
 
-    /// A member has started here.
+    /// Adds a local member that has started.
     pub(super) fn add_member(&mut self, group_member: GroupMember, peers: Vec<Peer>, now: Duration) {
         self.incarnations += 1;
         self.local_members.insert(group_member, LocalMember { peers, incarnation: Incarnation(self.incarnations) });
         self.update_dial_targets(now);
     }
 
-    /// The peers of a member have changed.
+    /// Replaces the peers of a local member.
     pub(super) fn update_peers(&mut self, group_member: &GroupMember, peers: Vec<Peer>, now: Duration) {
         if let Some(own) = self.local_members.get_mut(group_member) {
             own.peers = peers;
@@ -121,7 +123,7 @@ impl TransportPlan {
         self.update_dial_targets(now);
     }
 
-    /// A member here has ended.
+    /// Removes a local member that has stopped.
     pub(super) fn remove_member(&mut self, group_member: &GroupMember, now: Duration, actions: &mut Vec<Action>) {
         if self.local_members.remove(group_member).is_some() {
             self.notify_stopped(group_member, actions);
@@ -130,7 +132,7 @@ impl TransportPlan {
         }
     }
 
-    /// A stream to a container stands: its id, or none when it is not wanted.
+    /// Records a new stream to a container. Returns its id, or `None` if the stream should be closed.
     pub(super) fn opened(
         &mut self,
         container: ContainerId,
@@ -140,7 +142,7 @@ impl TransportPlan {
     ) -> Option<StreamId> {
         let is_outbound = dialed.is_some();
         if let Some(address) = dialed {
-            // It counts as an attempt that failed until the roster has who is wanted there.
+            // The dial counts as failed until a roster lists the member expected at that address.
             self.back_off(address, now);
         }
         let streams = self.containers.values().filter(|other| other.stream.is_some()).count();
@@ -163,7 +165,7 @@ impl TransportPlan {
         Some(stream)
     }
 
-    /// An attempt came to nothing.
+    /// Records a failed dial. A refused connection means that the unrouted members at that address have stopped.
     pub(super) fn dial_failed(&mut self, address: &str, failure: DialError, now: Duration, actions: &mut Vec<Action>) {
         self.back_off(address, now);
         if failure != DialError::Refused {
@@ -180,7 +182,7 @@ impl TransportPlan {
         }
     }
 
-    /// Who is in the container behind a stream.
+    /// Applies a roster received on a stream.
     pub(super) fn apply_roster(&mut self, stream: StreamId, roster: Roster, now: Duration, actions: &mut Vec<Action>) {
         let Some(id) = self.container_of(stream) else { return };
         let Some(container) = self.containers.get_mut(&id) else { return };
@@ -191,7 +193,7 @@ impl TransportPlan {
                 self.notify_stopped(&GroupMember { group: group.clone(), member: *member }, actions);
             }
         }
-        // Whoever is in two places has left the one that was heard of before.
+        // A member listed by two containers has left the one that listed it earlier.
         for (group, member) in roster.0.keys() {
             self.remove_from_rosters(&GroupMember { group: group.clone(), member: *member }, Some(id), actions);
         }
@@ -199,7 +201,7 @@ impl TransportPlan {
         self.close_unneeded_streams(actions);
     }
 
-    /// A stream has ended by itself: whoever is missed is looked for at once.
+    /// Records that a stream closed unexpectedly. Peers without a route are dialed immediately.
     pub(super) fn closed(&mut self, stream: StreamId, now: Duration) {
         let Some(id) = self.container_of(stream) else { return };
         if let Some(container) = self.containers.get_mut(&id) {
@@ -212,7 +214,7 @@ impl TransportPlan {
         self.remove_empty_containers();
     }
 
-    /// The way to a member.
+    /// Returns the route to a member.
     pub(super) fn next_hop(&self, group_member: &GroupMember) -> NextHop {
         match self.local_members.contains_key(group_member) {
             true => NextHop::Local,
@@ -231,7 +233,7 @@ impl TransportPlan {
         self.stream_of(from) == Some(stream)
     }
 
-    /// Whom to dial now.
+    /// Returns the dials that are due and marks them as in progress.
     pub(super) fn take_due_dials(&mut self, now: Duration) -> Vec<Action> {
         let due = self.targets.iter_mut().filter(|(_, target)| !target.dialing && target.due <= now);
         let dial = |(address, target): (&String, &mut DialTarget)| {
@@ -241,12 +243,12 @@ impl TransportPlan {
         due.map(dial).collect()
     }
 
-    /// When [`TransportPlan::take_due_calls`] has something next.
+    /// Returns the time at which the next dial is due.
     pub(super) fn next_due(&self) -> Option<Duration> {
         self.targets.values().filter(|target| !target.dialing).map(|target| target.due).min()
     }
 
-    /// Streams that stand.
+    /// Returns the number of open streams.
     pub(super) fn stream_count(&self) -> usize {
         self.containers.values().filter(|container| container.stream.is_some()).count()
     }
@@ -255,7 +257,7 @@ impl TransportPlan {
         self.containers.iter().find(|(_, container)| container.stream == Some(stream)).map(|(id, _)| *id)
     }
 
-    /// A member is in the container that said so last.
+    /// Returns the stream to the container that most recently listed the member.
     fn stream_of(&self, group_member: &GroupMember) -> Option<StreamId> {
         let key = (group_member.group.clone(), group_member.member);
         self.containers.values().filter(|container| container.roster.0.contains_key(&key)).find_map(|one| one.stream)
@@ -284,11 +286,11 @@ impl TransportPlan {
             target.due = now + BACKOFF_MIN.saturating_mul(1 << target.failures.min(8)).min(BACKOFF_MAX);
             target.failures = target.failures.saturating_add(1);
         }
-        // Those that are not wanted any more were kept for this answer only.
+        // Drop targets that are no longer needed and were kept only until their dial completed.
         self.update_dial_targets(now);
     }
 
-    /// A member is not where it was, in any container but `except`.
+    /// Removes a member from the rosters of all containers but `except`, and reports it as stopped if one listed it.
     fn remove_from_rosters(
         &mut self,
         group_member: &GroupMember,
@@ -304,7 +306,7 @@ impl TransportPlan {
         self.remove_empty_containers();
     }
 
-    /// Tells the members of its group that are here.
+    /// Notifies the local peers of `gone` that it has stopped.
     fn notify_stopped(&self, gone: &GroupMember, actions: &mut Vec<Action>) {
         let others = self.local_members.iter().filter(|(group_member, own)| {
             group_member.group == gone.group
@@ -361,7 +363,7 @@ mod tests {
         )
     }
 
-    /// The container with this number, whose member is n0.
+    /// Returns the plan of container `me`, which hosts member n0.
     fn plan(me: u128) -> TransportPlan {
         let mut plan = TransportPlan::new(ContainerId(me));
         plan.add_member(group_member("g", 0), peers(), Duration::ZERO);
@@ -403,29 +405,29 @@ mod tests {
         let now = Duration::ZERO;
         dials(&mut plan, 0);
         let stream = plan.opened(ContainerId(9), Some("b:1"), now, &mut actions).expect("wanted");
-        assert_eq!(plan.next_hop(&group_member("g", 1)), NextHop::None, "it has not said who is there");
+        assert_eq!(plan.next_hop(&group_member("g", 1)), NextHop::None, "no roster has arrived yet");
         plan.apply_roster(stream, roster(&[(1, 1), (2, 1)]), now, &mut actions);
         assert_eq!([1, 2].map(|member| plan.next_hop(&group_member("g", member))), [NextHop::Stream(stream); 2]);
         assert_eq!((dials(&mut plan, 99_000), actions), (vec![], vec![]));
-        // One leaves while its container stays, another begins a new life.
+        // One member leaves while its container stays, and another restarts with a new incarnation.
         let mut actions = Vec::new();
         plan.apply_roster(stream, roster(&[(2, 2)]), now, &mut actions);
         assert_eq!(actions, [gone(1), gone(2)]);
         assert_eq!(dials(&mut plan, 0), ["b:1"]);
-        // The stream ends: they are looked for at once, and gone only when their ports refuse.
+        // After the stream closes, members are dialed at once and count as stopped only when their ports refuse.
         plan.closed(stream, now);
         assert_eq!((plan.next_hop(&group_member("g", 2)), plan.stream_count()), (NextHop::None, 0));
         plan.dial_failed("c:1", DialError::Other, now, &mut actions);
         assert_eq!(actions.len(), 2);
         for _ in 0..2 {
             plan.dial_failed("c:1", DialError::Refused, now, &mut actions);
-            assert_eq!(actions[2..], [gone(2)], "told once");
+            assert_eq!(actions[2..], [gone(2)], "notified once");
         }
     }
 
     #[test]
     fn both_sides_keep_the_same_of_two_duplicate_streams() {
-        // Both have dialed; `low` has the lower number. Whichever greeting comes first at either side, the one that `low` dialed stays.
+        // Both sides have dialed. Whichever greeting arrives first, the stream dialed by the lower id stays.
         let check = |me: u128, other: u128, first_is_outbound: bool, first_stays: bool| {
             let (mut plan, mut actions) = (plan(me), Vec::new());
             let address = |here: bool| here.then_some("b:1");
@@ -440,7 +442,7 @@ mod tests {
         check(1, 2, false, false);
         check(2, 1, true, false);
         check(2, 1, false, true);
-        // Of two dialed by one side the newer.
+        // Of two streams dialed by the same side, the newer stays.
         let (mut plan, mut actions) = (plan(1), Vec::new());
         let first = plan.opened(ContainerId(2), None, Duration::ZERO, &mut actions).expect("wanted");
         assert!(plan.opened(ContainerId(2), None, Duration::ZERO, &mut actions).is_some());
@@ -476,7 +478,7 @@ mod tests {
             assert!(plan.opened(ContainerId(100 + number as u128), None, now, &mut actions).is_some());
         }
         assert_eq!(plan.opened(ContainerId(99), None, now, &mut actions), None);
-        // The last member leaves: nobody is needed any more, and whoever has not said who is there is waited for.
+        // After the last member leaves, nothing is dialed, but streams whose roster has not arrived stay open.
         plan.remove_member(&group_member("g", 0), now, &mut actions);
         assert_eq!((plan.stream_count(), plan.next_due()), (STREAMS_MAX, None));
     }

@@ -19,13 +19,13 @@ use crate::protocol::raft::{
 /// How long a container may take to accept a connection, and to greet.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A stream that has nothing to say shows this often that it is there.
+/// Interval at which an idle stream sends an empty frame as a keepalive.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A stream that is silent for so long is closed: what is at the other end cannot be reached, or stands still.
+/// A stream that is silent for this long is closed, because the peer is unreachable or stalled.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is read at a time at least.
+/// Minimum free buffer space for each read.
 const READ_BYTES: usize = 16 * 1024;
 
 /// Why a stream ended.
@@ -33,11 +33,11 @@ const READ_BYTES: usize = 16 * 1024;
 enum CloseCause {
     #[error("closed by the other side")]
     Closed,
-    #[error("another stream has taken its place, or nobody needs it")]
+    #[error("replaced by another stream or no longer needed")]
     Unwanted,
     #[error("silent for {} ms", IDLE_TIMEOUT.as_millis())]
     IdleTimeout,
-    #[error("its first frame says not who is in the container")]
+    #[error("the first frame is not a roster of the container's members")]
     NoRoster,
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -57,7 +57,7 @@ pub(super) async fn dial(address: &str, container_id: ContainerId) -> Result<(Co
     match greeted {
         Ok(Ok(container)) => Ok((container, stream)),
         Ok(Err(error)) => {
-            tracing::debug!(address, %error, "no container greets there");
+            tracing::debug!(address, %error, "no valid container greeting from this address");
             Err(DialError::Other)
         }
         Err(_) => Err(DialError::Other),
@@ -71,12 +71,12 @@ async fn greet(stream: &mut Stream, container_id: ContainerId) -> Result<Contain
     Ok(ContainerId(Greeting::decode(&response)?.container))
 }
 
-/// Carries what two containers say to each other.
+/// The state of the task that serves one stream to another container.
 pub(super) struct PeerConnection {
     pub(super) id: StreamId,
-    /// What it says first when the other side has dialed.
+    /// The greeting to send first, if the other side dialed.
     pub(super) greeting: Option<Greeting>,
-    /// The stream ends when their sender is dropped.
+    /// Outgoing envelopes. The stream ends when their sender is dropped.
     pub(super) envelopes: Receiver<Envelope>,
     pub(super) roster: watch::Receiver<Arc<Roster>>,
     pub(super) events: Sender<Event>,
@@ -95,9 +95,9 @@ impl PeerConnection {
         let Err(reason) = ended;
         match reason {
             CloseCause::Frame(_) | CloseCause::NoRoster => {
-                tracing::warn!(%remote, %reason, "stream of a container closed")
+                tracing::warn!(%remote, %reason, "closed the stream to another container")
             }
-            _ => tracing::debug!(%remote, %reason, "stream of a container closed"),
+            _ => tracing::debug!(%remote, %reason, "closed the stream to another container"),
         }
         // An error means that the process is ending.
         let _stopped = events.send(Event::Closed { stream: id }).await;
@@ -124,7 +124,7 @@ async fn read(
             }
             events.send(Event::Frame { stream, frame }).await.map_err(|_| CloseCause::Unwanted)?;
         }
-        // As much as has come and something more, never what a frame announces.
+        // Grow the buffer with the data received, never by the untrusted length that a frame announces.
         buffer.reserve(READ_BYTES);
         match tokio::time::timeout(IDLE_TIMEOUT, reader.read_buf(&mut buffer)).await {
             Ok(Ok(0)) => return Err(CloseCause::Closed),
@@ -150,7 +150,7 @@ async fn write(
         bytes.clear();
         tokio::select! {
             biased;
-            // An envelope of somebody new is believed only after that.
+            // The roster goes first, because the peer accepts envelopes only from members that it lists.
             changed = roster.changed() => {
                 changed.map_err(|_| CloseCause::Unwanted)?;
                 roster.borrow_and_update().encode(&mut bytes);
@@ -161,7 +161,7 @@ async fn write(
                 }
                 while !batch.is_empty() {
                     let taken = encode_frame(&batch, &mut bytes);
-                    // One envelope is far shorter than a frame; should one not be, it is left out.
+                    // An envelope is far smaller than a frame; one that does not fit is dropped.
                     batch.drain(..taken.max(1));
                 }
             }

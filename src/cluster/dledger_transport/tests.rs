@@ -1,4 +1,4 @@
-//! Containers that speak to each other over real sockets, and strangers that speak to them.
+//! Tests of the transport over real sockets, between containers and with raw clients.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -11,7 +11,7 @@ use super::*;
 use crate::env::{IoPool, SystemClock, SystemDisk, SystemEntropy};
 use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting, Incarnation, Roster, Term, encode_frame};
 
-/// What one member heard, in order.
+/// Records the events that one member receives, in order.
 #[derive(Default)]
 struct RecordingSink(Mutex<Vec<String>>);
 
@@ -31,7 +31,7 @@ struct Container {
     env: Env,
 }
 
-/// A member of one of them.
+/// A member of a test container.
 struct TestMember {
     group_member: GroupMember,
     sink: Arc<RecordingSink>,
@@ -40,7 +40,7 @@ struct TestMember {
     members: DledgerTransport,
 }
 
-/// A group `g` of these members, whose ports are free ones.
+/// Binds a free port for each of `count` members and returns the peers and listeners.
 async fn group(count: u32) -> (Vec<Peer>, Vec<TcpListener>) {
     let mut listeners = Vec::new();
     let mut peers = Vec::new();
@@ -74,7 +74,7 @@ impl Container {
         TestMember { group_member, sink, tasks, handoff_receiver, members: self.members.clone() }
     }
 
-    /// The process ends at once.
+    /// Simulates a crash of the process.
     async fn kill(self) {
         self.env.tasks.cancel();
         self.env.tasks.ended().await;
@@ -91,14 +91,14 @@ impl TestMember {
             to: MemberId(to),
             message,
         };
-        self.members.envelopes().try_send(envelope).expect("a place for an envelope");
+        self.members.envelopes().try_send(envelope).expect("the envelope queue has capacity");
     }
 
     fn received(&self) -> Vec<String> {
         self.sink.0.lock().unwrap().clone()
     }
 
-    /// Says it again and again until the other one has heard it.
+    /// Resends a message until `other` has received it.
     async fn send_until_received(&self, other: &TestMember, term: i32) {
         let expected = format!("{} {term}", self.group_member.member);
         wait_until(|| {
@@ -141,7 +141,7 @@ async fn members_of_one_process_need_no_stream() {
     one.send(0, 9);
     one.stop().await;
     wait_until(|| zero.received().last().is_some_and(|last| last == "n1 gone")).await;
-    assert!(zero.received().contains(&"n1 9".to_owned()), "what it said before it ended came before");
+    assert!(zero.received().contains(&"n1 9".to_owned()), "the last message arrives before the stop notification");
     assert_eq!(container.members.local_peers(&zero.group_member).len(), 0);
 }
 
@@ -206,7 +206,7 @@ async fn replacement_process_reports_its_predecessor_as_stopped() {
     next.send_until_received(&zero, 5).await;
     let received = zero.received();
     let gone = received.iter().position(|line| line == "n1 gone").expect("gone");
-    let first = received.iter().position(|line| line == "n1 5").expect("the next life");
+    let first = received.iter().position(|line| line == "n1 5").expect("a message from the new incarnation");
     assert!(gone < first, "{received:?}");
 }
 
@@ -221,7 +221,7 @@ async fn member_port_also_accepts_replication_connections() {
         let mut stream = zero.handoff_receiver.recv().await.expect("handed on");
         let mut read = vec![0; first.len()];
         stream.read_exact(&mut read).await.unwrap();
-        assert_eq!(read, first, "nothing of it was taken");
+        assert_eq!(read, first, "the listener consumed no bytes");
     };
     let hello = crate::protocol::ha::GREETING.to_be_bytes();
     check(&mut zero, &hello).await;
@@ -235,7 +235,7 @@ async fn member_port_also_accepts_replication_connections() {
     assert!(zero.handoff_receiver.recv().await.is_some());
 }
 
-/// A stranger's stream that was greeted, with the roster that came.
+/// Opens a raw connection that poses as a container and exchanges greetings.
 async fn connect_raw(address: &str, container: u128) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(&Greeting { container }.encode()).await.unwrap();
@@ -277,17 +277,17 @@ async fn invalid_input_closes_only_its_own_connection() {
     one.send_until_received(&zero, 1).await;
     let good = [roster(&[("g", 2)]), envelope("g", 2, 0, 5)].concat();
     let invalid_inputs: Vec<Vec<u8>> = vec![
-        // Not the roster first.
+        // The first frame is not a roster.
         envelope("g", 2, 0, 66),
         empty_frame(),
-        // Lengths that nobody sends.
+        // Invalid frame lengths.
         [&good[..], &[0xFF; 8]].concat(),
         [&good[..], &[0, 0, 0, 1]].concat(),
         [&good[..], &0x0010_0001_u32.to_be_bytes()].concat(),
-        // A length that is not that of what is in it, and envelopes that are none.
+        // A length that does not match the content, and malformed envelopes.
         [&good[..], &[0, 0, 0, 4, 0, 9, 0, 0]].concat(),
         [&good[..], &[0, 0, 0, 9, 0, 1, 0, 1, b'g', 0, 0, 0, 2]].concat(),
-        // Nobody of a group that is here.
+        // Rosters without any peer of a local member.
         roster(&[("other", 2)]),
         roster(&[("g", 77)]),
     ];
@@ -301,13 +301,17 @@ async fn invalid_input_closes_only_its_own_connection() {
     let mut later = TcpStream::connect(&peers[0].address).await.unwrap();
     later.write_all(&wrong).await.unwrap();
     assert!(is_closed(later).await, "a later version");
-    // Whoever is silent is noticed, the frame it has begun or not.
+    // A silent peer times out, even in the middle of a frame.
     let mut silent = connect_raw(&peers[0].address, 2_000).await;
     silent.write_all(&good[..good.len() - 1]).await.unwrap();
     assert!(is_closed(silent).await, "silent");
     one.send_until_received(&zero, 99).await;
     assert!(!zero.received().contains(&"n2 66".to_owned()), "an envelope before the roster");
-    assert_eq!(GREETING.to_be_bytes()[..2], crate::protocol::ha::GREETING.to_be_bytes()[..2], "told apart by more");
+    assert_eq!(
+        GREETING.to_be_bytes()[..2],
+        crate::protocol::ha::GREETING.to_be_bytes()[..2],
+        "the greetings share their first two bytes"
+    );
 }
 
 fn empty_frame() -> Vec<u8> {
@@ -337,7 +341,7 @@ async fn envelopes_are_accepted_only_from_known_peers_on_their_own_stream() {
     wait_until(|| !zero.received().is_empty()).await;
     assert_eq!(zero.received(), ["n1 1"]);
     assert_eq!(container.members.counters().dropped.load(Ordering::Relaxed), 5);
-    // It moves to another container, which is believed from then on.
+    // The member moves to another container, and only that container's envelopes are accepted afterwards.
     let mut other = connect_raw(&peers[0].address, 10).await;
     other.write_all(&[roster(&[("g", 1)]), envelope("g", 1, 0, 2)].concat()).await.unwrap();
     wait_until(|| zero.received().len() == 3).await;

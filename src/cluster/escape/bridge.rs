@@ -1,4 +1,4 @@
-//! The mailbox of one broker's escapes, and one task per message.
+//! The escape bridge of one broker: a mailbox of messages to forward to other masters, and one task per message.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,20 +23,20 @@ use crate::protocol::ids::{BrokerIdentity, QueueId};
 use crate::protocol::{json, topic_name};
 use crate::remoting::Client;
 
-/// Messages of one broker that may wait.
+/// Maximum number of queued messages per broker.
 const QUEUED_MAX: usize = 256;
-/// Messages of one broker under way at once.
+/// Maximum number of messages in flight per broker.
 const IN_FLIGHT_MAX: usize = 16;
-/// How long one master may take (`EscapeBridge.SEND_TIMEOUT`), and one NameServer.
+/// Timeout of a request to a master (`EscapeBridge.SEND_TIMEOUT`) or a NameServer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a route counts. Java keeps one for 30 s and goes on sending to a master that has died (apache/rocketmq#7923).
+/// Lifetime of a cached route. Java caches for 30 s and keeps sending to a dead master (apache/rocketmq#7923).
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(5);
-/// Topics whose routes are kept; when there are more, all are asked for again.
+/// Maximum number of cached routes; the cache is cleared when it is full.
 const ROUTES_MAX: usize = 1_024;
 /// The master chooses the queue.
 const ANY_QUEUE: QueueId = QueueId(-1);
 
-/// Where other masters are found, and how they are asked.
+/// The services needed to find other masters and send to them.
 #[derive(Clone)]
 pub(crate) struct EscapeContext {
     pub(crate) env: Env,
@@ -45,8 +45,8 @@ pub(crate) struct EscapeContext {
     pub(crate) registrar: Registrar,
 }
 
-/// Where one broker hands over its messages. The task ends with the broker, or with `tasks`; what is under way then is dropped,
-/// and with it the answer. A broker without `enableSlaveActingMaster` is not served.
+/// Starts a broker's escape bridge and returns its mailbox. The task ends with the broker or with `tasks`; messages in
+/// flight are then dropped without a result. No task is started for a broker without `enableSlaveActingMaster`.
 pub(crate) fn start(
     context: impl FnOnce() -> EscapeContext,
     config: &config::Broker,
@@ -82,13 +82,13 @@ struct Bridge {
     routes: Mutex<HashMap<String, CachedRoute>>,
 }
 
-/// Who takes a topic.
+/// The masters that accept messages of one topic.
 struct CachedRoute {
     fetched_at: Duration,
     candidates: Vec<Candidate>,
 }
 
-/// What became of the candidates so far.
+/// The masters tried so far for one message, and the last error.
 #[derive(Default)]
 struct Attempts {
     names: BTreeSet<String>,
@@ -117,9 +117,9 @@ impl Bridge {
         let message = EscapeMessage::new(&message, &self.identity, queues);
         let outcome = self.deliver(&message).await;
         if let Err(reason) = &outcome {
-            tracing::debug!(broker = %self.identity, topic = message.topic, reason, "message taken by no other master");
+            tracing::debug!(broker = %self.identity, topic = message.topic, reason, "no other master accepted the message");
         }
-        // A broker that has ended needs no answer.
+        // A broker that has stopped needs no result.
         let _gone = done.send(outcome);
     }
 
@@ -137,13 +137,13 @@ impl Bridge {
             if self.try_candidates(message, candidates::round_robin(candidates, rotation), &mut attempts).await {
                 return Ok(());
             }
-            // Whoever took nothing may be gone.
+            // All candidates failed, so the cached route may be stale.
             self.routes().remove(&message.topic);
         }
         Err(self.no_master_error(message, &attempts))
     }
 
-    /// Whether one of them has stored it.
+    /// Tries each untried candidate in order. Returns whether one stored the message.
     async fn try_candidates(
         &self,
         message: &EscapeMessage,
@@ -164,7 +164,7 @@ impl Bridge {
         false
     }
 
-    /// To its own queue, where the master has that one.
+    /// Sends to the message's original queue id if the master has that queue, and otherwise to any queue.
     async fn try_candidate(&self, message: &EscapeMessage, to: &Candidate) -> Result<(), String> {
         let has_queue = to.queues.is_none_or(|queues| message.queue.0 < queues);
         let first = if has_queue { message.queue } else { ANY_QUEUE };
@@ -186,7 +186,7 @@ impl Bridge {
         }
     }
 
-    /// The masters that take a topic, or would make it.
+    /// Returns the masters that have the topic or, if there are none, those that would auto-create it.
     async fn route_candidates(&self, topic: &str, attempts: &mut Attempts) -> Vec<Candidate> {
         let now = self.context.env.clock.monotonic();
         if let Some(route) = self.routes().get(topic)
@@ -214,11 +214,11 @@ impl Bridge {
         }
     }
 
-    /// Asks one NameServer after the other, those that answered last first.
+    /// Queries the NameServers one by one, beginning with those that responded to their last request.
     async fn fetch_route(&self, topic: &str, is_own_route: bool) -> Result<Vec<Candidate>, String> {
         let mut servers = self.context.registrar.status();
         servers.sort_by_key(|server| server.reachable != Some(true));
-        let mut last_error = "there is no NameServer to ask for its route, see namesrvAddr".to_owned();
+        let mut last_error = "there is no NameServer to query for the route; check namesrvAddr".to_owned();
         for server in servers {
             let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
             RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
@@ -248,10 +248,12 @@ impl Bridge {
         match &attempts.last_error {
             Some(last) => format!("no other master of {cluster} took a message of {topic}; the last tried: {last}"),
             None if self.remote_escape => format!(
-                "no other master of {cluster} takes messages of {topic}: start one, or create the topic on one that runs"
+                "no other master of {cluster} accepts messages for {topic}: start one, or create the topic on a \
+                 running one"
             ),
             None => format!(
-                "no other master of {cluster} serves in this container: add one, or set enableRemoteEscape = true to use those elsewhere"
+                "no other master of {cluster} serves in this container: add one, or set enableRemoteEscape = true \
+                 to use those elsewhere"
             ),
         }
     }

@@ -1,4 +1,4 @@
-//! Who may take a message, in which order, and what an answer means.
+//! Selection and ordering of the masters to escape to, and classification of their responses.
 
 use crate::protocol::body::route::{QueueData, TopicRouteData};
 use crate::protocol::codes::response;
@@ -12,12 +12,13 @@ pub(crate) struct Candidate {
     pub name: String,
     /// `ip:port`.
     pub address: String,
-    /// Its write queues of the topic, when known.
+    /// The number of write queues that it has for the topic, if known.
     pub queues: Option<i32>,
 }
 
-/// The masters of a topic's route that take messages: of the same cluster, not of the own name. A stand-in shown as master has no
-/// queue to write and is left out. `is_topics_own` is false for the route of another topic that stands in for it.
+/// Returns the writable masters in a route that have the same cluster but another broker name. An acting master has no
+/// writable queue and is left out. `is_own_route` is false if the route is that of the auto-create topic, whose queue
+/// counts do not apply.
 pub(crate) fn from_route(route: TopicRouteData, identity: &BrokerIdentity, is_own_route: bool) -> Vec<Candidate> {
     let TopicRouteData { broker_datas, queue_datas, .. } = route;
     let writable = |name: &str| {
@@ -35,7 +36,7 @@ pub(crate) fn from_route(route: TopicRouteData, identity: &BrokerIdentity, is_ow
     others.filter_map(candidate).collect()
 }
 
-/// All of them, another one first each turn.
+/// Rotates the candidates so that successive messages start with different masters.
 pub(crate) fn round_robin(mut candidates: Vec<Candidate>, rotation: usize) -> Vec<Candidate> {
     if let Some(first) = rotation.checked_rem(candidates.len()) {
         candidates.rotate_left(first);
@@ -43,19 +44,20 @@ pub(crate) fn round_robin(mut candidates: Vec<Candidate>, rotation: usize) -> Ve
     candidates
 }
 
-/// What an answer to a send means here.
+/// The meaning of a send response for the escape bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SendOutcome {
-    /// The message is in that master's log. Not yet on its disk or its slaves (10, 11, 12) counts too: sending it again would
-    /// make it come twice.
+    /// The message is in that master's commit log. This includes codes 10, 11 and 12 (not yet flushed or replicated),
+    /// because resending would create a duplicate.
     Stored,
-    /// Refused, perhaps for its queue, which that master need not have.
+    /// Refused, possibly because that master does not have the queue id.
     MaybeInvalidQueue,
-    /// Not there.
+    /// The message was not stored.
     Refused,
 }
 
-/// What `AbstractSendMessageProcessor.msgCheck` says of a queue id that is too large is also said of much else: 29, before Java 5 it was 1.
+/// Classifies a send response code. `AbstractSendMessageProcessor.msgCheck` rejects a queue id that is too large with
+/// code 29 (1 before RocketMQ 5), but many other errors use these codes too.
 pub(crate) fn classify_response(code: i32) -> SendOutcome {
     match code {
         response::SUCCESS

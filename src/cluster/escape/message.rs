@@ -10,7 +10,7 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::{sys_flag, topic_name};
 use crate::store::NewMessage;
 
-/// What makes a master deliver a message later.
+/// The properties that make a master delay a message.
 const DELAY_PROPERTIES: [&str; 4] =
     [key::DELAY_TIME_LEVEL, key::TIMER_DELIVER_MS, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS];
 
@@ -19,7 +19,7 @@ const DELAY_PROPERTIES: [&str; 4] =
 pub(crate) struct EscapeMessage {
     /// Its topic.
     pub topic: String,
-    /// Its queue where it comes from.
+    /// The queue id on the originating broker.
     pub queue: QueueId,
     producer_group: String,
     queues: i32,
@@ -33,11 +33,11 @@ pub(crate) struct EscapeMessage {
 }
 
 impl EscapeMessage {
-    /// Of a message as its broker would have stored it; `queues` are the topic's there.
+    /// Converts a message that the broker would have stored; `queues` is the topic's queue count on that broker.
     ///
-    /// One for the schedule topic, which takes no sends, goes to its real topic with its delay. Any other has served its delay
-    /// already, although its properties still name it. A dead one goes to the retry topic of its group, tried once too often: so the
-    /// master makes the dead letter topic as it makes its own.
+    /// The schedule topic accepts no sends, so a message for it goes to its real topic with its delay. Any other
+    /// message has already served its delay, so its delay properties are removed. A dead letter goes to its group's
+    /// retry topic with the retry limit exceeded, so that the master creates the dead letter topic by its own rules.
     pub fn new(message: &NewMessage, identity: &BrokerIdentity, queues: i32) -> EscapeMessage {
         let mut properties = String::from_utf8_lossy(&message.properties).into_owned();
         let (mut topic, mut queue) = (message.topic.to_string(), message.queue);
@@ -51,8 +51,8 @@ impl EscapeMessage {
         let retry_topic = topic.strip_prefix(topic_name::DLQ_PREFIX).map(topic_name::retry_topic);
         let is_dead_letter = retry_topic.is_some();
         topic = retry_topic.unwrap_or(topic);
-        // Nobody waits for one that is given back. Of any other the answer is to say that it is as safe as that master keeps it: the escape
-        // counts as delivered then.
+        // No caller waits for a message that a consumer sent back. Any other message counts as delivered on the
+        // response, which must therefore wait for that master's usual flush and replication.
         if !is_dead_letter && *message.topic != *topic_name::SCHEDULE {
             properties::remove(&mut properties, key::WAIT_STORE_MSG_OK);
         }
@@ -63,7 +63,7 @@ impl EscapeMessage {
             queue,
             producer_group,
             queues,
-            // How long its hosts are is for the record that holds them; the new one has others.
+            // The IPv6 flags describe the host fields of the stored record, and the new record has other hosts.
             sys_flag: message.sys_flag & !(sys_flag::BORN_HOST_V6 | sys_flag::STORE_HOST_V6),
             born_timestamp: message.born,
             flag: message.flag,
@@ -74,12 +74,12 @@ impl EscapeMessage {
         }
     }
 
-    /// 310 for this queue; a negative one lets the master choose.
+    /// Builds the SEND_MESSAGE_V2 (310) request; a negative `queue` lets the master choose.
     pub fn command(&self, queue: QueueId) -> Command {
         let mut command =
             Command { code: request::SEND_MESSAGE_V2, body: self.body.clone().into(), ..Command::default() };
-        // Whether a retry message is one too many was decided when it was given back, with the limit of the consumer that did;
-        // the group's own limit may be lower and would make a dead letter of it.
+        // The retry limit was already checked at send-back, using the consumer's limit. Pass a limit explicitly,
+        // because the group's own may be lower and would turn a retry message into a dead letter.
         let tries = self.reconsume_times.saturating_sub(i32::from(self.is_dead_letter));
         let max_reconsume_times = topic_name::is_retry(&self.topic).then_some(tries);
         let header = SendRequest {

@@ -1,20 +1,21 @@
-//! Messages that an acting slave may not store itself go to another master (Java: `EscapeBridge`).
+//! Escape bridge: forwards messages that a slave acting as master may not store to another master (Java:
+//! `EscapeBridge`).
 //!
 //! ```text
-//! broker --Escaped--> mailbox --> one task per message: its send (message, pure) --310--> candidates in turn (choice, pure)
-//!                                                          |   masters of this process, same cluster, other name
-//!                                                          |   then, with enableRemoteEscape, those of the topic's route
-//!                                                          v
-//!                                     stored somewhere: Ok      nobody left: Err with what to do
+//! broker --EscapeRequest--> mailbox --> one task per message --send (310)--> each candidate in order:
+//!                                         1. masters of this process with the same cluster and another name
+//!                                         2. with enableRemoteEscape, the masters in the topic's route
+//!                                       stored by one: Ok      all failed: Err with advice
 //! ```
 //!
-//! One way for masters here and elsewhere: a send like a producer's, over the socket. So the topic exists there or is made by
-//! that master's own rules, and a master that has not joined its group yet takes nothing. Java puts the message straight into a
-//! neighbour's store, whatever its topics, cluster and state, and nobody finds it there.
+//! Local and remote masters both get an ordinary producer send over a socket. The topic therefore exists there or is
+//! created by that master's own rules, and a pre-online master accepts nothing. Java writes directly into the store of
+//! another broker in the container, regardless of its topics, cluster and state, where consumers may never find the
+//! message.
 //!
-//! Invariants: at most 256 messages wait and 16 are under way for one broker; each master is tried once for a message; a message
-//! that a master may have stored without saying so can come twice, and none is called stored that is not.
-//! Must not know: why a message escapes.
+//! Invariants: per broker, at most 256 messages are queued and 16 are in flight. Each master is tried once per message.
+//! A message may be duplicated if a master stored it without confirming, but it is never reported as stored when it is
+//! not. This module must not know why a message escapes.
 
 mod bridge;
 mod candidates;

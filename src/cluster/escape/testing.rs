@@ -1,4 +1,4 @@
-//! A message that escapes, for all tests of it.
+//! Sample message shared by the escape tests.
 
 use bytes::Bytes;
 

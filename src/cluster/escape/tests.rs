@@ -1,4 +1,4 @@
-//! Choice and command as values.
+//! Tests of candidate selection and of the send request.
 
 use super::candidates::{Candidate, SendOutcome, classify_response, from_route, round_robin};
 use super::message::EscapeMessage;
@@ -112,10 +112,10 @@ fn a_message_is_sent_as_it_would_have_been_stored() {
     let text = "DELAY\u{1}3\u{2}REAL_TOPIC\u{1}U\u{2}REAL_QID\u{1}5\u{2}";
     let later = SendRequest { topic: "U", queue_id: QueueId(5), ..properties(text) };
     check(message("SCHEDULE_TOPIC_XXXX", &schedule), later);
-    // It was given back three times, and that is not one too many.
+    // The message was sent back three times, which is within the retry limit.
     let again = SendRequest { topic: "%RETRY%g", max_reconsume_times: Some(3), ..sent.clone() };
     check(message("%RETRY%g", &[]), again);
-    // It was one too many.
+    // The message has exceeded the retry limit.
     let dead = SendRequest { topic: "%RETRY%g", max_reconsume_times: Some(2), ..sent.clone() };
     check(message("%DLQ%g", &[]), dead);
     let group = SendRequest { producer_group: "p", ..properties("PGROUP\u{1}p\u{2}") };

@@ -1,4 +1,4 @@
-//! Requests to a NameServer and what their answers mean.
+//! Encoding of requests to a NameServer and parsing of their responses.
 
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ pub(super) fn command(kind: CallKind, registration: &Registration, body: &Encode
         CallKind::Register => register(registration, body),
         CallKind::Query => query(registration),
         CallKind::Unregister => broker_request(request::UNREGISTER_BROKER, registration),
-        // Whoever is asked for the version of a broker's topics takes that as a sign of life (`sendHeartbeatViaDataVersion`).
+        // A NameServer treats a data version query as a heartbeat (`sendHeartbeatViaDataVersion`).
         CallKind::Heartbeat if uses_legacy_requests(registration) => query(registration),
         CallKind::Heartbeat => heartbeat(registration),
         CallKind::Members => members(registration),
@@ -67,7 +67,7 @@ fn heartbeat(registration: &Registration) -> Command {
     command
 }
 
-/// Who is in the group (`BrokerOuterAPI.syncBrokerMemberGroup`).
+/// Builds the query for the members of the broker's group (`BrokerOuterAPI.syncBrokerMemberGroup`).
 fn members(registration: &Registration) -> Command {
     let identity = &registration.identity;
     if uses_legacy_requests(registration) {
@@ -115,13 +115,13 @@ fn broker_request(code: i32, registration: &Registration) -> Command {
     command
 }
 
-/// Without heartbeats the NameServer's 120 s count.
+/// Returns the heartbeat timeout in milliseconds. Without heartbeats, the NameServer's default of 120 s applies.
 fn not_active_timeout(registration: &Registration) -> Option<i64> {
     let millis = |group: Membership| i64::try_from(group.not_active_timeout.as_millis()).unwrap_or(i64::MAX);
     registration.group.map(millis)
 }
 
-/// What an answer means.
+/// Converts a NameServer's response into an outcome.
 pub(super) fn parse_response(kind: CallKind, registration: &Registration, response: &Command) -> Outcome {
     // A topic that no member has registered yet.
     if kind == CallKind::Members && response.code == response::TOPIC_NOT_EXIST && uses_legacy_requests(registration) {
@@ -149,12 +149,13 @@ pub(super) fn parse_response(kind: CallKind, registration: &Registration, respon
     let body = response.body.to_bytes();
     let known = (!body.is_empty()).then(|| json::from_java::<DataVersion>(&body));
     let local_version = &registration.body.topic_config_serialize_wrapper.data_version;
-    // Java 4.9 answers without a body when it knows nothing, and with a version it may call unchanged when it is not ours.
+    // Java 4.9 responds without a body for an unknown broker, and may report "unchanged" with a version that differs
+    // from this broker's.
     let differs = matches!(known, Some(Ok(version)) if version != *local_version);
     Outcome::Changed(changed || differs)
 }
 
-/// The master in the answer to a slave's registration.
+/// Extracts the master's addresses from a registration response.
 fn master_from_response(response: &Command) -> Option<Upstream> {
     let header = RegisterBrokerResponse::decode(&response.ext).ok()?;
     let non_empty = |address: Option<&str>| address.filter(|text| !text.is_empty()).map(str::to_owned);
@@ -162,7 +163,7 @@ fn master_from_response(response: &Command) -> Option<Upstream> {
     Some(Upstream { address: Some(address), ha_address: non_empty(header.ha_server_address), local_link: None })
 }
 
-/// The members in the answer to 901 or 105; a name that belongs to another cluster too is not this group.
+/// Parses the members from the response to request 901 or 105, ignoring a group of the same name in another cluster.
 fn parse_members(registration: &Registration, body: &[u8]) -> Outcome {
     let BrokerIdentity { cluster, name, .. } = &registration.identity;
     let known = if uses_legacy_requests(registration) {
@@ -266,7 +267,7 @@ mod tests {
         let group = r#"{"brokerMemberGroup":{"brokerAddrs":{0:"h0:1",2:"h2:1"},"brokerName":"a","cluster":"c"}}"#;
         check(false, 0, group, Ok(&[0, 2]));
         check(false, 17, "", Err("code 17: no remark"));
-        // An old NameServer knows the group by a topic, which the first member brings along.
+        // An old NameServer knows the group through a special topic, which the first member registers.
         let route = r#"{"brokerDatas":[{"brokerAddrs":{"5":"h5:1"},"brokerName":"a","cluster":"other"},
             {"brokerAddrs":{0:"h0:1",1:"h1:1"},"brokerName":"a","cluster":"c"}],"queueDatas":[]}"#;
         check(true, 0, route, Ok(&[0, 1]));

@@ -1,14 +1,16 @@
-//! Brokers as clients of NameServers: one registrar for the whole container (Java: `BrokerOuterAPI`, `BrokerController.registerBrokerAll`).
+//! Registration of brokers with NameServers, through one registrar for the whole container (Java: `BrokerOuterAPI`,
+//! `BrokerController.registerBrokerAll`).
 //!
 //! ```text
 //! Registrar (handle) --mailbox--> owner task: plan (pure) --calls--> one short task per call --> NameServer
-//!                                      ^------- how it ended, connection closed ---------------------'
+//!                                      ^------- outcome, connection closed --------------------------'
 //! ```
 //!
-//! Invariants: per NameServer and broker at most one registration, one heartbeat and one question for members are under way, and
-//! none waits for another; no NameServer waits for another; a NameServer that forgot us (its connection closed) is told again
-//! at once; a broker that is joining its group is registered nowhere. Every body is the full JSON of all topics, as Java 5.5 sends
-//! it: increments with a single topic are what Java refuses from a broker it does not know. Must not know: what a broker is.
+//! Invariants: per NameServer and broker, at most one registration, one heartbeat and one member query are in flight,
+//! and none waits for another. No NameServer delays another. When a connection closes, the NameServer drops its
+//! brokers, so they register again immediately. A pre-online broker is not registered anywhere. Every body is the full
+//! JSON of all topics, as Java 5.5 sends it, because Java refuses a single-topic increment from an unknown broker. This
+//! module must not know the internals of a broker.
 
 mod calls;
 mod plan;
@@ -23,28 +25,29 @@ use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
 
 pub use registrar::Registrar;
 
-/// What a broker tells the NameServers about itself.
+/// The data that a broker registers with the NameServers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Registration {
     /// Cluster, name and id, as the container knows it; never changes.
     pub identity: BrokerIdentity,
-    /// Under which id: a member of a DLedger group has that of its role, 0 while it leads.
+    /// The broker id to register. For a DLedger member it follows the role and is 0 for the leader.
     pub id: BrokerId,
     /// `ip:port` for clients.
     pub address: String,
     /// `ip:port` for slaves.
     pub ha_address: String,
-    /// Zone, for clients that stay in theirs.
+    /// The broker's zone, for zone-aware routing.
     pub zone: Option<String>,
-    /// With `enableSlaveActingMaster`: how it keeps in touch with its group.
+    /// Heartbeat and member query settings; present with `enableSlaveActingMaster`.
     pub group: Option<Membership>,
-    /// It asks for the others of its name also without that: now and with each period.
+    /// Whether to query the group's members even without `group`, immediately and then every `period`.
     pub queries_members: bool,
     /// `registerNameServerPeriod`, kept between 10 and 60 s.
     pub period: Duration,
-    /// `registerBrokerTimeoutMills`: how long a NameServer may take to answer.
+    /// `registerBrokerTimeoutMills`: timeout of a request to a NameServer.
     pub timeout: Duration,
-    /// `forceRegister`: register every period; otherwise ask first whether the NameServer has these topics (322).
+    /// `forceRegister`: register every period. If false, first query whether the NameServer's data version is current
+    /// (322).
     pub force: bool,
     /// All topics with their version.
     pub body: RegisterBrokerBody,
@@ -53,37 +56,37 @@ pub struct Registration {
 /// How a broker keeps in touch with its group through the NameServers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Membership {
-    /// It does not take part yet: it only asks who is there.
+    /// Whether the broker is pre-online, in which case it only queries the group's members.
     pub joining: bool,
-    /// `brokerHeartbeatInterval`: how often it gives a sign of life between registrations.
+    /// `brokerHeartbeatInterval`: interval of heartbeats between registrations.
     pub heartbeat_every: Duration,
     /// `brokerNotActiveTimeoutMillis`: silence after which NameServers drop it.
     pub not_active_timeout: Duration,
-    /// `syncBrokerMemberGroupPeriod`: how often it asks who is there.
+    /// `syncBrokerMemberGroupPeriod`: interval of member queries.
     pub member_period: Duration,
     /// `compatibleWithOldNameSrv`: only requests that NameServers before 5.0 know too.
     pub old_name_servers: bool,
 }
 
-/// A master that is not served, because another one of its name lives.
+/// A NameServer's refusal to register a master because another master with the same broker name is alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DuplicateMaster {
-    /// The NameServer's words.
+    /// The NameServer's error text.
     pub reason: String,
-    /// The other one has more in its log, so this one is not to take its place when it goes.
+    /// Whether the other master has a longer commit log, in which case this one must not replace it when it stops.
     pub has_shorter_log: bool,
 }
 
-/// How a NameServer is doing.
+/// The status of one NameServer as seen by the registrar.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NameServerStatus {
-    /// As configured.
+    /// The address as configured.
     pub address: String,
-    /// Whether the last request was answered; `None` before the first.
+    /// Whether the last request got a response; `None` before the first.
     pub reachable: Option<bool>,
-    /// When a request was last answered with success.
+    /// The time of the last successful response.
     pub last_success: Option<Millis>,
-    /// When and why one last failed.
+    /// The time and reason of the last failure.
     pub last_error: Option<(Millis, String)>,
     /// The brokers registered there.
     pub registered: Vec<BrokerIdentity>,

@@ -1,4 +1,4 @@
-//! The shell: a handle for brokers, one owner task, one short task per call.
+//! The I/O half of the registrar: a handle for brokers, one owner task, and one short task per call.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,17 +16,17 @@ use crate::env::{Clock, Env, TaskKind, Tasks};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 use crate::remoting::{Client, Connection, ConnectionId, Request, Service, Transport};
 
-/// Events that may wait for the owner task; senders wait beyond that.
+/// Maximum number of events queued for the owner task; senders wait when the queue is full.
 const QUEUED_EVENTS_MAX: usize = 1024;
-/// How long leaving may take at all NameServers together.
+/// Overall timeout for unregistering from all NameServers.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long [`Registrar::update_and_wait`] waits for NameServers that do not answer.
+/// How long [`Registrar::update_and_wait`] waits for unresponsive NameServers.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a NameServer may take to say who is in a group (Java: 3 s).
+/// Timeout of a member query (Java: 3 s).
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The door to the registrar; clones share it.
+/// Handle to the registrar; clones share the same task.
 #[derive(Clone)]
 pub struct Registrar {
     events: Sender<Event>,
@@ -85,18 +85,19 @@ impl Registrar {
         Registrar { events, status, masters, members, duplicate_masters: duplicates, tasks }
     }
 
-    /// A broker came, or its topics changed: they are registered soon, several changes together.
+    /// Adds a broker or updates its topics. The registration is sent in the background, and several changes may be
+    /// coalesced.
     pub async fn update(&self, registration: Registration) {
         let (done, _receiver) = oneshot::channel();
         self.send(Event::Update(Box::new(registration), done)).await;
     }
 
-    /// Like [`Registrar::update`]; ends when every NameServer that answers has it, at the latest after 3 s. For answers that
-    /// promise that a topic can be used now.
+    /// Like [`Registrar::update`], but waits up to 3 s until every responsive NameServer has the registration. Use it
+    /// before a response which promises that a topic is usable.
     pub async fn update_and_wait(&self, registration: Registration) {
         let (done, settled) = oneshot::channel();
         self.send(Event::Update(Box::new(registration), done)).await;
-        // Whichever comes first, the caller goes on.
+        // The caller continues after success and after a timeout alike.
         let _outcome = tokio::time::timeout(UPDATE_TIMEOUT, settled).await;
     }
 
@@ -105,24 +106,24 @@ impl Registrar {
         let (done, unregistered) = oneshot::channel();
         self.send(Event::Remove(identity.clone(), done)).await;
         if tokio::time::timeout(UNREGISTER_TIMEOUT, unregistered).await.is_err() {
-            tracing::warn!(broker = %identity, "some NameServers did not answer when the broker unregistered; they drop it by themselves");
+            tracing::warn!(broker = %identity, "some NameServers did not respond to the unregistration; they will expire the broker on their own");
             self.send(Event::AbandonUnregister(identity.clone())).await;
         }
     }
 
-    /// Replaces the NameServers (25 with `namesrvAddr`). Those that are dropped are not told: they may be the same machines
-    /// under other names, and forget silent brokers by themselves.
+    /// Replaces the NameServers (UPDATE_BROKER_CONFIG with `namesrvAddr`). Brokers are not unregistered from dropped
+    /// ones, which may be the same machines under other names and expire silent brokers anyway.
     pub async fn set_name_servers(&self, list: Vec<String>) {
         self.send(Event::SetNameServers(list)).await;
     }
 
-    /// How each NameServer is doing.
+    /// Returns the status of each NameServer.
     #[must_use]
     pub fn status(&self) -> Vec<NameServerStatus> {
         self.status.borrow().clone()
     }
 
-    /// Their addresses at any later time.
+    /// Returns a function that yields the current NameServer addresses, reachable ones first.
     #[must_use]
     pub fn name_servers(&self) -> crate::broker::NameServers {
         let status = self.status.clone();
@@ -133,40 +134,42 @@ impl Registrar {
         })
     }
 
-    /// Ends when the status satisfies `condition`, or the registrar has stopped.
+    /// Waits until the status satisfies `condition` or the registrar has stopped.
     pub async fn status_when(&self, condition: impl FnMut(&Vec<NameServerStatus>) -> bool) {
         let mut status = self.status.clone();
-        // An error says that the registrar has stopped, and then nothing will change any more.
+        // An error means that the registrar has stopped, so the status will never change again.
         let _stopped = status.wait_for(condition).await;
     }
 
-    /// The masters that NameServers named to the slaves of this container, each the newest; they stay when a master goes.
+    /// Watches the most recently reported master of each slave in this container. An entry stays when the master goes
+    /// away.
     #[must_use]
     pub fn masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, Upstream>> {
         self.masters.clone()
     }
 
-    /// Who is in the groups of this container's brokers: what the NameServers that answer say together, the last of it while none does.
-    /// A broker is missing until one has answered.
+    /// Watches the group members of this container's brokers, merged from the responding NameServers. The last result
+    /// stays while none responds. A broker has no entry before the first response.
     #[must_use]
     pub fn members(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, Members>> {
         self.members.clone()
     }
 
-    /// The masters of this container that are not served, because another one of their name lives.
+    /// Watches the masters of this container that were refused because another master with their name is alive.
     #[must_use]
     pub fn duplicate_masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>> {
         self.duplicate_masters.clone()
     }
 
-    /// Asks at once who is in the group of this broker, and says that it is there. Never blocks; what does not fit is asked within the period anyway.
+    /// Queries this broker's group members and refreshes its registration immediately. Never blocks: if the mailbox is
+    /// full, the periodic query covers it.
     pub fn ask_members(&self, identity: &BrokerIdentity) {
         if self.events.try_send(Event::AskMembers(identity.clone())).is_err() {
             tracing::debug!(broker = %identity, "the registrar is busy or has stopped");
         }
     }
 
-    /// A slave has lost its master, or found it. While it seeks, NameServers are asked every second where it is.
+    /// Sets whether a slave has lost its master. While it has, the NameServers are polled for the master every second.
     pub async fn seek_master(&self, identity: &BrokerIdentity, seeks_master: bool) {
         self.send(Event::SeekMaster(identity.clone(), seeks_master)).await;
     }
@@ -187,7 +190,7 @@ impl Registrar {
     }
 }
 
-/// Connections that ended, seen from the client.
+/// Collects the client's closed connections for the registrar's task.
 #[derive(Debug, Default)]
 struct ClosedConnections {
     connections: Mutex<Vec<ConnectionId>>,
@@ -195,7 +198,7 @@ struct ClosedConnections {
 }
 
 impl Service for ClosedConnections {
-    /// NameServers ask brokers nothing over these connections; dropping the request says so.
+    /// NameServers send no requests over these connections; dropping a request responds with an error.
     fn request(&self, request: Request) {
         drop(request);
     }
@@ -248,7 +251,7 @@ impl RegistrarActor {
             publish(&self.publish_masters, self.plan.masters());
             publish(&self.publish_members, self.plan.members());
             publish(&self.publish_duplicates, self.plan.duplicates());
-            // After the news: whoever waits for a removal finds nothing old.
+            // Publish first, so that a caller waiting for a removal sees no stale state.
             self.notify_waiters();
         }
     }
@@ -285,7 +288,7 @@ impl RegistrarActor {
         match self.plan.complete(&call.server, identity, call.kind, outcome, now) {
             Some(LogEvent::Registered) => tracing::info!(broker = %identity, name_server = call.server, "registered"),
             Some(LogEvent::Failed(error)) => {
-                tracing::warn!(broker = %identity, name_server = call.server, what = ?call.kind, error, "NameServer failed, trying again");
+                tracing::warn!(broker = %identity, name_server = call.server, call = ?call.kind, error, "a request to the NameServer failed; retrying");
             }
             None => {}
         }
@@ -301,7 +304,7 @@ impl RegistrarActor {
         let closed = std::mem::take(&mut *self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner));
         let now = now(&*self.clock);
         for connection in closed {
-            // A connection that was replaced meanwhile says nothing about the one in use.
+            // Ignore the close of a connection that has already been replaced.
             let server = self.connections.iter().find(|(_, used)| **used == connection);
             if let Some(server) = server.map(|(server, _)| server.clone()) {
                 self.connections.remove(&server);
@@ -315,13 +318,13 @@ impl RegistrarActor {
         let task = async move {
             let (outcome, connection) = execute_call(&client, &call).await;
             if events.send(Event::CallCompleted { call, outcome, connection }).await.is_err() {
-                tracing::debug!("a NameServer answered after the registrar had stopped");
+                tracing::debug!("a NameServer call completed after the registrar had stopped");
             }
         };
         drop(self.tasks.spawn(TaskKind::Registration, &self.owner, task));
     }
 
-    /// Tells those who wait that it is done. A receiver that has gone needs no answer.
+    /// Notifies the callers whose update or removal has completed, and drops those that stopped waiting.
     fn notify_waiters(&mut self) {
         for (identity, revision, done) in std::mem::take(&mut self.update_waiters) {
             if self.plan.is_settled(&identity, revision) {
@@ -366,7 +369,7 @@ async fn execute_call(client: &Client, call: &Call) -> (Outcome, Option<Connecti
     (outcome, Some(connection))
 }
 
-/// Wakes those who watch only when there is something new.
+/// Publishes a value, waking the watchers only if it has changed.
 fn publish<T: PartialEq + Clone>(to: &watch::Sender<T>, new: &T) {
     to.send_if_modified(|published| {
         let changed = published != new;

@@ -1,4 +1,4 @@
-//! The plan as a story: events in, calls out.
+//! Scenario tests of the registration plan: each feeds in events and checks the resulting calls.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
 
 enum Event {
-    /// Seconds pass.
+    /// Advances the time by this many seconds.
     Wait(u64),
     Update(&'static str),
-    /// A broker that asks before it registers.
+    /// Updates a broker without `forceRegister`, which queries its data version before registering.
     UpdateUnforced(&'static str),
-    /// A broker of a group, with a heartbeat every 2 s and a question for members every 3 s; whether it is joining.
+    /// Updates a broker with a heartbeat every 2 s and a member query every 3 s. The flag marks it as pre-online.
     UpdateGroup(&'static str, bool),
     AskMembers(&'static str),
     Remove(&'static str),
@@ -24,7 +24,7 @@ enum Event {
     Completed(&'static str, &'static str, Outcome),
     /// A heartbeat was sent.
     HeartbeatSent(&'static str, &'static str),
-    /// An answer to a question for members: their ids, or none.
+    /// The result of a member query: the members' ids, or `None` for a failure.
     MembersResponse(&'static str, &'static str, Option<&'static [i64]>),
     ConnectionLost(&'static str),
 }
@@ -66,7 +66,7 @@ fn describe_call(call: &Call) -> String {
     format!("{:?} {} at {}", call.kind, call.payload.registration.identity.name, call.server)
 }
 
-/// A plan, the time, and the calls that wait for their end.
+/// A plan, the current time, and the calls in flight.
 struct Scenario {
     plan: RegistrationPlan,
     seconds: u64,
@@ -87,12 +87,12 @@ impl Scenario {
             let name = &call.payload.registration.identity.name;
             (call.server.as_str(), name.as_str()) == (server, broker) && kinds.contains(&call.kind)
         };
-        let at = self.in_flight.iter().position(is_match).expect("only what is under way ends");
+        let at = self.in_flight.iter().position(is_match).expect("only a call in flight can complete");
         let kind = self.in_flight.remove(at).kind;
         self.plan.complete(server, &identity(broker), kind, outcome, self.now());
     }
 
-    /// What is sent after an event.
+    /// Applies an event and returns the calls sent as a result.
     fn apply(&mut self, event: Event) -> Vec<String> {
         let now = self.now();
         let mut update = |registration| {
@@ -147,7 +147,7 @@ fn members(ids: &[i64]) -> Members {
     Members(ids.iter().map(|id| (BrokerId(*id), format!("h{id}:1"))).collect())
 }
 
-/// After each event, what is to be sent then; in the end which broker is registered where.
+/// Checks the calls sent after each event, and where each broker is registered at the end.
 fn check(events: impl IntoIterator<Item = Event>, expected: &[&[&str]], registered: &[&str]) {
     let mut scenario = Scenario::new();
     let sent: Vec<_> = events.into_iter().map(|event| scenario.apply(event)).collect();
@@ -248,7 +248,7 @@ fn heartbeats_go_only_to_name_servers_that_know_the_broker() {
             done("n", "a"),
             Wait(2),
             HeartbeatSent("n", "a"),
-            // A registration that hangs and fails costs no heartbeat; one whose connection is gone does.
+            // Heartbeats continue when a registration hangs and fails, but stop when the connection is lost.
             Wait(28),
             HeartbeatSent("n", "a"),
             Wait(2),
@@ -287,12 +287,12 @@ fn pre_online_broker_only_queries_members() {
             UpdateGroup("a", true),
             MembersResponse("n", "a", Some(&[])),
             Wait(3),
-            // Its topics change, and nobody hears of it.
+            // A topic change of a pre-online broker is not registered.
             UpdateGroup("a", true),
             UpdateGroup("a", false),
             done("n", "a"),
             Remove("a"),
-            // It was restarted: first it is unregistered, then it asks again.
+            // After a restart the broker is first unregistered and then queries the members again.
             UpdateGroup("a", true),
             done("n", "a"),
         ],
@@ -310,7 +310,7 @@ fn pre_online_broker_only_queries_members() {
         ],
         &[],
     );
-    // Asked to leave while its registration was under way.
+    // The broker is removed while its registration is in flight.
     check(
         [
             NameServers(&["n"]),
@@ -331,7 +331,7 @@ fn group_change_triggers_an_immediate_member_query() {
         [
             NameServers(&["n"]),
             UpdateGroup("a", true),
-            // What is awaited may be older than the change.
+            // The response to the query in flight may predate the change.
             AskMembers("a"),
             MembersResponse("n", "a", Some(&[1])),
             MembersResponse("n", "a", Some(&[0, 1])),
@@ -356,13 +356,13 @@ fn member_is_removed_when_every_reachable_name_server_has_dropped_it() {
     let then = |more: Vec<Event>| both().into_iter().chain(more).collect::<Vec<_>>();
     check(vec![], None);
     check(vec![MembersResponse("n", "a", None)], None);
-    // It has just started, perhaps; the other one may know more.
+    // This NameServer may have just started, so wait for the other one.
     check(vec![MembersResponse("n", "a", Some(&[]))], None);
     check(vec![MembersResponse("n", "a", Some(&[])), MembersResponse("m", "a", Some(&[1]))], Some(&[1]));
     check(vec![MembersResponse("n", "a", Some(&[])), MembersResponse("m", "a", None)], Some(&[]));
     check(both(), Some(&[0, 1, 2]));
     check(then(vec![MembersResponse("n", "a", Some(&[1]))]), Some(&[1, 2]));
-    // What one said that fails now is forgotten; what was known when the last failed stays.
+    // A failing NameServer's earlier response is discarded, but the last result stays when all fail.
     check(then(vec![MembersResponse("n", "a", None)]), Some(&[1, 2]));
     check(then(vec![MembersResponse("n", "a", None), MembersResponse("m", "a", None)]), Some(&[1, 2]));
     check(
@@ -405,7 +405,7 @@ fn a_broker_that_leaves_is_unregistered_where_it_may_be_registered() {
         ],
         &[],
     );
-    // It comes back while it leaves: the registration follows the unregistration.
+    // A broker that returns during its unregistration registers again afterwards.
     check(
         [NameServers(&["n"]), Update("a"), done("n", "a"), Remove("a"), Update("a"), done("n", "a"), done("n", "a")],
         &[&[], &["Register a at n"], &[], &["Unregister a at n"], &[], &["Register a at n"], &[]],
@@ -454,7 +454,8 @@ fn an_update_is_settled_when_every_name_server_has_it_or_is_known_to_fail() {
     assert!(!plan.is_settled(&identity("a"), next));
 }
 
-/// A slave registers; each answer of a NameServer may name a master. Returns what is sent, and the master in the end.
+/// Registers a slave and applies the given responses, each of which may name a master. Returns the calls sent and the
+/// final master.
 fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<String>, Option<Upstream>) {
     let mut plan = RegistrationPlan::default();
     let (mut seconds, mut sent) = (100, Vec::new());
@@ -488,10 +489,10 @@ fn slave_registers_frequently_until_it_learns_its_master() {
     let first = ["Register a at m", "Register a at n"];
     check(&[("n", None, 0)], &first, None);
     check(&[("n", None, 1)], &[first[0], first[1], "Register a at n"], None);
-    // The newest answer that names one wins, from whichever NameServer; one that names none changes nothing.
+    // The latest response that names a master wins, from any NameServer; a response without one changes nothing.
     check(&[("n", Some("x"), 0), ("m", Some("y"), 0)], &first, Some("y"));
     check(&[("n", Some("x"), 0), ("m", None, 0)], &first, Some("x"));
-    // Who knows its master follows its period again, and a NameServer with its topics is only asked.
+    // A slave that knows its master returns to its normal period and only queries an up-to-date NameServer.
     check(&[("n", Some("x"), 29), ("m", Some("x"), 0)], &first, Some("x"));
     check(&[("n", Some("x"), 30), ("m", Some("x"), 0)], &[first[0], first[1], "Query a at n"], Some("x"));
 }

@@ -19,47 +19,48 @@ use crate::protocol::ids::{BrokerId, BrokerIdentity};
 /// One broker of the container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// Cluster, name and id; of a member of a DLedger group the number of its `dLegerSelfId` (Java: `getBrokerIdentity`).
+    /// Cluster, name and id (Java: `getBrokerIdentity`). A DLedger member's id is the number in its `dLegerSelfId`.
     pub identity: BrokerIdentity,
     /// `brokerRole`.
     pub role: Role,
-    /// Its three ports.
+    /// The broker's three listening ports.
     pub ports: Ports,
-    /// What it tells others about where it is.
+    /// The addresses that the broker advertises.
     pub addresses: Addresses,
-    /// Its store.
+    /// Options of the message store.
     pub store: StoreOptions,
-    /// How it copies its log, or that of its master.
+    /// Options of commit log replication.
     pub replication: Replication,
-    /// Its part in its group.
+    /// Options of the broker group, such as acting master.
     pub group: Group,
-    /// Its part in its DLedger group; none for a broker whose role is configured.
+    /// DLedger options, or `None` if the broker is not a DLedger member.
     pub dledger: Option<Dledger>,
-    /// How it deals with its Controllers, if they decide its role; `role` is then what it begins as, a slave.
+    /// Controller mode options, if a Controller assigns the role. In that case `role` is the initial role, slave.
     pub controller_mode: Option<ControllerMode>,
-    /// Topics and groups that come into being by themselves.
+    /// Options for automatically created topics and groups.
     pub topics: Topics,
-    /// When producers are asked about their transactions.
+    /// Options for transaction check-backs.
     pub transactions: Transactions,
-    /// How consumers pop.
+    /// Options for POP consumption.
     pub pop: Pop,
-    /// Limits and times of lite topics.
+    /// Limits and timeouts of lite topics.
     pub lite: Lite,
-    /// How requests are admitted and answered.
+    /// Options for request admission and handling.
     pub requests: Requests,
     /// `messageDelayLevel`.
     pub delay_levels: DelayLevels,
-    /// Messages with a time of delivery.
+    /// Options for timer messages.
     pub timers: super::Timers,
-    /// `flushDelayOffsetInterval`: how often the positions of the delay levels are saved.
+    /// `flushDelayOffsetInterval`: how often the delivery offsets of the delay levels are saved.
     pub delay_offset_flush_interval: Duration,
     /// `flushConsumerOffsetInterval`: how often consumer offsets are saved.
     pub consumer_offset_flush_interval: Duration,
-    /// How it keeps itself known at the NameServers.
+    /// Options for registration with the NameServers.
     pub registration: Registration,
     /// `[broker.limits]`.
     pub limits: BrokerLimits,
-    /// The `.conf` it came from (`include`, `brokerConfigPaths`, ADD_BROKER); none when all of it is in the TOML.
+    /// The broker's `.conf` file (from `include`, `brokerConfigPaths` or ADD_BROKER), or `None` if it is configured
+    /// entirely in the TOML file.
     pub origin: Option<PathBuf>,
     pub(in crate::config) values: Values,
 }
@@ -71,30 +72,30 @@ impl Broker {
         self.values.effective()
     }
 
-    /// Whether an election decides its role, of its DLedger group or by a Controller.
+    /// Returns whether the role is decided by an election, either in a DLedger group or by a Controller.
     #[must_use]
     pub fn is_elected(&self) -> bool {
         self.dledger.is_some() || self.controller_mode.is_some()
     }
 
-    /// Where the epochs of its log are.
+    /// Returns the path of the file that records the commit log's epochs.
     #[must_use]
     pub fn epoch_file(&self) -> PathBuf {
         self.controller_mode.as_ref().map_or_else(|| self.store.epoch_file(), |mode| mode.epoch_file.clone())
     }
 
-    /// Its name and id, which tell it from the other copies of its messages.
+    /// Returns `name-id`, which distinguishes this broker from the other replicas in its group.
     pub(in crate::config) fn display_name(&self) -> String {
         format!("{}-{}", self.identity.name, self.identity.id)
     }
 
-    /// Where clients find it, `host:port`: by the name that `brokerIP1` gives, if it does.
+    /// Returns the `host:port` advertised to clients. A host name in `brokerIP1` is kept unresolved.
     #[must_use]
     pub fn client_endpoint(&self) -> String {
         self.endpoint("brokerIP1", self.addresses.client, self.ports.main)
     }
 
-    /// Where slaves find its log, `host:port`.
+    /// Returns the `host:port` from which slaves replicate.
     #[must_use]
     pub fn ha_endpoint(&self) -> String {
         self.endpoint("brokerIP2", self.addresses.ha, self.ports.ha)
@@ -107,19 +108,19 @@ impl Broker {
         }
     }
 
-    /// The host names in `brokerIP1` and `brokerIP2`; none for an address.
+    /// Returns the host names in `brokerIP1` and `brokerIP2`, with `None` for a key that holds an IP address.
     #[must_use]
     pub fn host_names(&self) -> [Option<&str>; 2] {
         ["brokerIP1", "brokerIP2"].map(|key| self.values.host(key).err())
     }
 
-    /// The same broker, its host names having these addresses.
+    /// Returns a copy of these options in which the host names are resolved to `addresses`.
     #[must_use]
     pub fn with_addresses(&self, addresses: Addresses) -> Broker {
         Broker { addresses, ..self.clone() }
     }
 
-    /// Whoever builds one also runs `config::rules` over it and drops it when they object.
+    /// Builds the options. The caller must also check the values with `config::rules` and discard the result on errors.
     pub(in crate::config) fn from_values(values: Values, origin: Option<PathBuf>) -> Broker {
         let main: u16 = values.number("listenPort");
         let dledger = Dledger::from_values(&values);
@@ -185,14 +186,14 @@ pub enum Role {
     AsyncMaster,
     /// SYNC_MASTER: producers wait for `inSyncReplicas`.
     SyncMaster,
-    /// SLAVE: a copy of the master of its name; its id is greater than 0.
+    /// SLAVE: replicates the master with the same broker name. Its id is greater than 0.
     Slave,
-    /// A member of a DLedger group, which knows its role only when it runs: SYNC_MASTER while it leads, else SLAVE.
+    /// A DLedger member, whose role is decided at run time: SYNC_MASTER while it is the leader, otherwise SLAVE.
     Dledger,
 }
 
 impl Role {
-    /// Java's word; `DLEDGER` for a member whose role is not known.
+    /// Returns Java's name for the role, or `DLEDGER` for a DLedger member.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -209,19 +210,21 @@ impl Role {
 pub struct Ports {
     /// `listenPort`.
     pub main: u16,
-    /// `listenPort` - 2: the "fast" port (Java fixes the distance, clients compute it; Java answers no pulls there, this program does).
+    /// `listenPort` - 2: the fast (VIP) port. The offset is fixed because clients compute it. Unlike Java, mqcontainer
+    /// also serves pulls on this port.
     pub fast: u16,
-    /// `haListenPort`, `listenPort` + 1 unless given; of a member of a DLedger group the port of its own entry in `dLegerPeers`.
+    /// `haListenPort`, by default `listenPort` + 1. A DLedger member uses the port of its own entry in `dLegerPeers`.
     pub ha: u16,
 }
 
-/// Of a host name nothing is known before the broker starts.
+/// Returns the IP address in `key`, or the unspecified address for a host name, which is resolved when the broker
+/// starts.
 fn ip_or_unspecified(values: &Values, key: &str) -> IpAddr {
     values.host(key).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))
 }
 
-/// What a broker tells others about where it is; IP addresses because they are stored in every message. Unspecified as long as a host name
-/// was not looked up.
+/// The addresses that a broker advertises. They are IP addresses because they are stored in every message. A host name
+/// is represented by the unspecified address until it is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Addresses {
     /// `brokerIP1`: for clients, and the store host of its messages.
@@ -230,14 +233,14 @@ pub struct Addresses {
     pub ha: IpAddr,
 }
 
-/// Topics and groups that come into being by themselves.
+/// Options for automatically created topics and groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topics {
-    /// `autoCreateTopicEnable`: sending to an unknown topic creates it after TBW102.
+    /// `autoCreateTopicEnable`: a send to an unknown topic creates it from the template topic TBW102.
     pub auto_create: bool,
     /// `autoCreateSubscriptionGroup`.
     pub auto_create_group: bool,
-    /// `defaultTopicQueueNums` of such a topic.
+    /// `defaultTopicQueueNums`: maximum number of queues of an automatically created topic.
     pub default_queues: u32,
     /// `clusterTopicEnable`: a topic named after the cluster.
     pub cluster_topic: bool,
@@ -263,7 +266,7 @@ impl Topics {
     }
 }
 
-/// How requests are admitted and answered.
+/// Options for request admission and handling.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requests {
     /// `brokerPermission`: bits 4 read, 2 write.
@@ -272,9 +275,9 @@ pub struct Requests {
     pub send_queue: usize,
     /// `pullThreadPoolQueueCapacity`: pulls that may wait, held long polls included.
     pub pull_queue: usize,
-    /// `waitTimeMillsInSendQueue`: an older send is answered busy instead of stored.
+    /// `waitTimeMillsInSendQueue`: a send that has waited longer gets a busy response and is not stored.
     pub send_wait: Duration,
-    /// `osPageCacheBusyTimeOutMills`: a longer append in progress makes new sends be answered busy.
+    /// `osPageCacheBusyTimeOutMills`: once an append has been in progress for longer, new sends get a busy response.
     pub page_cache_busy: Duration,
     /// `maxMsgsNumBatch`: messages one query may return.
     pub query_messages: u32,
@@ -288,17 +291,17 @@ pub struct Requests {
     pub notify_consumer_ids_changed: bool,
     /// `slaveReadEnable`: consumers far behind are sent to a slave.
     pub slave_read: bool,
-    /// `offsetCheckInSlave`: a slave moves consumers whose offset it does not have.
+    /// `offsetCheckInSlave`: a slave corrects consumer offsets that are outside its queue's range.
     pub slave_corrects_offsets: bool,
     /// `enablePropertyFilter`: consumers may filter by SQL92 expressions.
     pub property_filter: bool,
     /// `enableMixedMessageType`: a topic may take messages of several types.
     pub mixed_topics: bool,
-    /// `traceOn`: answers of sends tell clients that they may trace.
+    /// `traceOn`: send responses indicate that the client may trace the message.
     pub trace_on: bool,
     /// `storeReplyMessageEnable`: replies are stored too.
     pub store_replies: bool,
-    /// `regionId` in answers of sends.
+    /// `regionId`: returned in send responses.
     pub region_id: String,
 }
 
@@ -337,8 +340,8 @@ impl DelayLevels {
         self.0.len()
     }
 
-    /// The delay of `level`, counted from 1; levels above the highest mean the highest, as in Java.
-    /// None for level 0 and below: no delay.
+    /// Returns the delay of `level`, counted from 1, or `None` for level 0 and below. As in Java, a level above the
+    /// highest is treated as the highest.
     #[must_use]
     pub fn delay(&self, level: i32) -> Option<Duration> {
         let index = usize::try_from(level).ok()?.checked_sub(1)?;
@@ -346,12 +349,12 @@ impl DelayLevels {
     }
 }
 
-/// How a broker keeps itself known at the NameServers.
+/// Options for a broker's registration with the NameServers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
     /// `registerNameServerPeriod`.
     pub period: Duration,
-    /// `registerBrokerTimeoutMills` of one registration.
+    /// `registerBrokerTimeoutMills`: timeout of one registration.
     pub timeout: Duration,
     /// `forceRegister`: register each period even when nothing changed.
     pub force: bool,
@@ -361,20 +364,22 @@ pub struct Registration {
     pub heartbeat_timeout: Duration,
 }
 
-/// Files that a store keeps open where the process may open enough: a container of eight stores stays below the usual 1024.
+/// Number of files that a store keeps open if the process limit allows it. With this value, a container with eight
+/// stores stays below the usual limit of 1024.
 pub const STORE_FILES: usize = 96;
 
 /// `[broker.limits]`: one broker's share of the process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerLimits {
-    /// Bytes of its requests that were read and not answered yet.
+    /// Maximum total size of the broker's in-flight requests.
     pub inflight_bytes: usize,
-    /// Its requests that were read and not answered yet, held long polls not counted.
+    /// Maximum number of the broker's in-flight requests, excluding long polls.
     pub inflight_requests: usize,
-    /// Its weight at the shared runtime.
+    /// The broker's relative share of the shared runtime.
     pub cpu_weight: u32,
-    /// Its weight at the shared I/O pool.
+    /// The broker's relative share of the shared I/O pool.
     pub io_weight: u32,
-    /// Files of its store that may be open at a time: no key, but its part of what the process may open.
+    /// Maximum number of open store files. This is not a configuration key: it is the broker's share of the process
+    /// limit.
     pub open_files: usize,
 }

@@ -13,7 +13,8 @@ use crate::env::TlsMode;
 /// Options of the container (Java: `BrokerContainerConfig`, `NettyServerConfig`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
-    /// `rocketmqHome` or the environment's ROCKETMQ_HOME; nothing is read from there, tools ask for it.
+    /// `rocketmqHome`, or the ROCKETMQ_HOME environment variable. It is only reported to admin tools; no files are read
+    /// from it.
     pub home: Option<PathBuf>,
     /// The admin ports.
     pub ports: ContainerPorts,
@@ -27,7 +28,7 @@ pub struct Container {
     pub worker_threads: usize,
     /// `[container.limits]`.
     pub limits: ContainerLimits,
-    /// `[container.log]`; none when the log goes to stderr.
+    /// `[container.log]`, or `None` to log to stderr.
     pub log: Option<LogFile>,
     pub(in crate::config) values: Values,
 }
@@ -69,14 +70,14 @@ impl Container {
 /// Ports of the container itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ContainerPorts {
-    /// `listenPort`; 0 when the process was started with the file of a broker or a NameServer: it has no container's port then.
+    /// `listenPort`, or 0 if the process was started with a broker's or NameServer's file and so has no admin port.
     pub main: u16,
     /// `listenPort` - 2.
     pub fast: u16,
 }
 
 impl ContainerPorts {
-    /// Whether there are any.
+    /// Returns whether the container listens on admin ports.
     #[must_use]
     pub fn are_open(self) -> bool {
         self.main != 0
@@ -88,11 +89,12 @@ impl ContainerPorts {
 pub struct ContainerLimits {
     /// Open connections on all ports together.
     pub connections: usize,
-    /// Bytes of requests that were read and not answered yet, all brokers together.
+    /// Maximum total size of in-flight requests across all brokers.
     pub inbound_bytes: usize,
-    /// Bytes of frames that have not arrived completely, all connections together; at least two of the longest frames.
+    /// Maximum total size of partially received frames across all connections. It fits at least two frames of maximum
+    /// size.
     pub partial_bytes: usize,
-    /// Bytes that wait to be written, all connections together.
+    /// Maximum total size of unsent data across all connections.
     pub outbound_bytes: usize,
     /// Threads of the shared pool for blocking disk work.
     pub io_threads: usize,
@@ -107,7 +109,7 @@ pub struct LogFile {
     pub path: PathBuf,
     /// `size`: bytes of one file.
     pub size: u64,
-    /// `files`: how many are kept, the one that is written included.
+    /// `files`: number of files to keep, including the current one.
     pub files: usize,
 }
 
@@ -125,17 +127,17 @@ impl Http {
     }
 }
 
-/// `[controller]`: the Controller inside (Java: `ControllerConfig`).
+/// `[controller]`: options of the embedded Controller (Java: `ControllerConfig`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Controller {
     /// `controllerDLegerGroup`.
     pub group: String,
-    /// `controllerDLegerSelfId` without its letter.
+    /// The number in `controllerDLegerSelfId`: 0 for `n0`.
     pub me: u32,
-    /// `controllerDLegerPeers`, this one among them.
+    /// `controllerDLegerPeers`, including this Controller.
     pub peers: Vec<Peer>,
-    /// `bindAddress`, the container's unless given.
+    /// `bindAddress`; defaults to the container's.
     pub bind: IpAddr,
     /// `controllerStorePath`.
     pub store: PathBuf,
@@ -145,7 +147,7 @@ pub struct Controller {
     pub elects_unclean: bool,
     /// `notifyBrokerRoleChanged`.
     pub notifies: bool,
-    /// `controllerHeartBeatTimeoutMills`, of brokers that do not say theirs.
+    /// `controllerHeartBeatTimeoutMills`: applies to brokers that do not report their own timeout.
     pub heartbeat_timeout: Duration,
     /// `scanNotActiveBrokerInterval`.
     pub scan_interval: Duration,
@@ -175,7 +177,7 @@ impl Controller {
         self.values.effective()
     }
 
-    /// The id of a member as it is written, such as `n0`; empty for a stranger.
+    /// Returns a member's id as configured, such as `n0`, or an empty string for an unknown member.
     #[must_use]
     pub fn id_of(&self, number: u32) -> String {
         let peers = self.values.list("controllerDLegerPeers");
@@ -183,35 +185,36 @@ impl Controller {
         ids.find(|id| member(id) == Some(number)).unwrap_or_default().to_owned()
     }
 
-    /// The address of a member; empty for a stranger.
+    /// Returns a member's address, or an empty string for an unknown member.
     #[must_use]
     pub fn address_of(&self, number: u32) -> &str {
         self.peers.iter().find(|peer| peer.member == number).map_or("", |peer| &peer.address)
     }
 
-    /// Where this one listens.
+    /// Returns the port on which this Controller listens.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.peers.iter().find(|peer| peer.member == self.me).map_or(0, Peer::port)
     }
 
-    /// Such as `n0 of group1`.
+    /// Returns a name for log lines, such as `n0 of group1`.
     #[must_use]
     pub fn display_name(&self) -> String {
         format!("{} of {}", self.id_of(self.me), self.group)
     }
 
-    /// Its file. Java's stock files give all Controllers of a machine one `controllerStorePath`.
+    /// Returns the path of the state file. It includes the member id because Java's stock configurations give all
+    /// Controllers on a machine the same `controllerStorePath`.
     #[must_use]
     pub fn file(&self) -> PathBuf {
         self.store.join(format!("controller-n{}/state", self.me))
     }
 }
 
-/// `[namesrv]`: the NameServer inside (Java: `NamesrvConfig`).
+/// `[namesrv]`: options of the embedded NameServer (Java: `NamesrvConfig`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Namesrv {
-    /// `bindAddress`, the container's unless given.
+    /// `bindAddress`; defaults to the container's.
     pub bind: IpAddr,
     /// `listenPort`.
     pub port: u16,
@@ -219,11 +222,11 @@ pub struct Namesrv {
     pub kv_config: PathBuf,
     /// `supportActingMaster`: a slave may be shown as acting master of its group.
     pub support_acting_master: bool,
-    /// `notifyMinBrokerIdChanged`: brokers are told when the smallest id of their group changes.
+    /// `notifyMinBrokerIdChanged`: brokers are notified when the smallest id in their group changes.
     pub notify_min_broker_id_changed: bool,
     /// `scanNotActiveBrokerInterval`.
     pub scan_interval: Duration,
-    /// `returnOrderTopicConfigToBroker`: registration answers carry the order topics.
+    /// `returnOrderTopicConfigToBroker`: registration responses include the configuration of ordered topics.
     pub return_order_topics: bool,
     /// `orderMessageEnable`: routes carry the order configuration of a topic.
     pub order_message: bool,
@@ -255,13 +258,13 @@ impl Namesrv {
     }
 }
 
-/// `[proxy]`: the Proxy inside (Java: `ProxyConfig`).
+/// `[proxy]`: options of the embedded Proxy (Java: `ProxyConfig`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Proxy {
-    /// `namesrvAddr`; empty means the container's.
+    /// `namesrvAddr`. If empty, the container's NameServers are used.
     pub namesrv_addrs: Vec<String>,
-    /// `bindAddress`, the container's unless given.
+    /// `bindAddress`; defaults to the container's.
     pub bind: IpAddr,
     /// `grpcServerPort`.
     pub grpc_port: u16,
@@ -309,7 +312,7 @@ pub struct Proxy {
     pub lite_unacknowledged: usize,
     /// `maxDelayTimeMills`.
     pub delay_max: Duration,
-    /// `messageDelayLevel`, with `useDelayLevel`.
+    /// `messageDelayLevel`, or `None` unless `useDelayLevel` is set.
     pub delay_levels: Option<DelayLevels>,
     /// `maxTransactionRecoverySecond`.
     pub recovery_max: Duration,

@@ -1,11 +1,11 @@
-//! A broker under a Controller (Java: `BrokerConfig`, `MessageStoreConfig`).
+//! Controller mode options of a broker (Java: `BrokerConfig`, `MessageStoreConfig`).
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::config::values::Values;
 
-/// How a broker deals with its Controllers.
+/// Options of a broker whose role is assigned by a Controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ControllerMode {
@@ -30,7 +30,7 @@ pub struct ControllerMode {
 }
 
 impl ControllerMode {
-    /// None without `enableControllerMode`.
+    /// Returns `None` unless `enableControllerMode` is set.
     pub(super) fn from_values(values: &Values) -> Option<ControllerMode> {
         values.bool("enableControllerMode").then(|| ControllerMode {
             controllers: values.list("controllerAddr"),

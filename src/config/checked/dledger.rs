@@ -1,19 +1,19 @@
-//! A member of a DLedger group (Java: `MessageStoreConfig`, `DLedgerConfig`).
+//! Options of a DLedger group member (Java: `MessageStoreConfig`, `DLedgerConfig`).
 
 use std::time::Duration;
 
 use crate::config::values::Values;
 
-/// A broker's part in its DLedger group.
+/// Options of a DLedger group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dledger {
     /// `dLegerGroup`, the brokerName unless given.
     pub group: String,
-    /// `dLegerSelfId` without its letter: 0 for `n0`. Java's broker id of a follower is one more.
+    /// The number in `dLegerSelfId`: 0 for `n0`. In Java, a follower's broker id is this number plus one.
     pub me: u32,
-    /// `dLegerPeers` by member: this broker, voters and learners.
+    /// `dLegerPeers`, sorted by member number. It includes this broker, the other voters and the learners.
     pub peers: Vec<Peer>,
-    /// `preferredLeaderId`: members that are to lead when they can, the first of them before the others.
+    /// `preferredLeaderId`: members that are preferred as leader, in order of preference.
     pub preferred: Vec<u32>,
     /// `raft.learners`: members without a vote.
     pub learners: Vec<u32>,
@@ -28,14 +28,14 @@ pub struct Dledger {
 /// One member of a DLedger group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Peer {
-    /// Its id without the letter.
+    /// The number in the member's id: 0 for `n0`.
     pub member: u32,
-    /// `host:port` where it speaks to the others and gives its log.
+    /// The `host:port` that the member uses for Raft messages and replication.
     pub address: String,
 }
 
 impl Peer {
-    /// `n0-host:port` (Java: `MemberState`); the host may have dashes.
+    /// Parses `n0-host:port` (Java: `MemberState`). The host may contain dashes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Peer> {
         let (id, address) = text.split_once('-')?;
@@ -45,14 +45,15 @@ impl Peer {
         is_address.then_some(Peer { member: member(id)?, address: address.to_owned() })
     }
 
-    /// The port of its address.
+    /// Returns the port of the member's address.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or_default()
     }
 }
 
-/// The number of a member's id: one letter and digits, as Java's `substring(1)` wants it.
+/// Parses a member id and returns its number. The id must be one letter followed by digits, because Java parses it with
+/// `substring(1)`.
 #[must_use]
 pub fn member(id: &str) -> Option<u32> {
     let digits = id.strip_prefix(|letter: char| letter.is_ascii_alphabetic())?;
@@ -60,13 +61,13 @@ pub fn member(id: &str) -> Option<u32> {
 }
 
 impl Dledger {
-    /// This broker among the peers.
+    /// Returns this broker's entry in `peers`.
     #[must_use]
     pub fn local_peer(&self) -> Option<&Peer> {
         self.peer(self.me)
     }
 
-    /// The peer of that id.
+    /// Returns the peer with the given member number.
     #[must_use]
     pub fn peer(&self, member: u32) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.member == member)
@@ -77,7 +78,7 @@ impl Dledger {
         self.peers.iter().map(|peer| peer.member).filter(|member| !self.learners.contains(member))
     }
 
-    /// None for a broker that is no member of a DLedger group, or does not say which.
+    /// Returns `None` if DLedger is disabled or `dLegerSelfId` is missing.
     pub(in crate::config) fn from_values(values: &Values) -> Option<Dledger> {
         if !values.bool("enableDLegerCommitLog") {
             return None;

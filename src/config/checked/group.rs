@@ -1,25 +1,25 @@
-//! How the brokers of one name know of each other and stand in for their master (Java: `BrokerConfig`).
+//! Options of a broker group: member discovery and acting master (Java: `BrokerConfig`).
 
 use std::time::Duration;
 
 use crate::config::values::Values;
 
-/// A broker's part in its group.
+/// A broker's options as a member of its broker group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// `enableSlaveActingMaster`: the living broker with the smallest id does what only one may do.
+    /// `enableSlaveActingMaster`: the live broker with the smallest id performs the duties reserved for the master.
     pub acting_master: bool,
-    /// `skipPreOnline`: take part at once instead of first taking over what the others have.
+    /// `skipPreOnline`: go online immediately instead of first catching up with the other brokers of the group.
     pub skip_pre_online: bool,
-    /// `enableRemoteEscape`: an acting slave may give messages to masters outside of this container.
+    /// `enableRemoteEscape`: an acting master may forward messages to masters outside this container.
     pub remote_escape: bool,
     /// `lockInStrictMode`: a queue is locked when more than half of `totalReplicas` have locked it.
     pub strict_lock: bool,
-    /// `brokerNotActiveTimeoutMillis`: silence after which NameServers drop the broker.
+    /// `brokerNotActiveTimeoutMillis`: time without a heartbeat after which NameServers unregister the broker.
     pub not_active_timeout: Duration,
-    /// `syncBrokerMemberGroupPeriod`: how often NameServers are asked for the members.
+    /// `syncBrokerMemberGroupPeriod`: how often the group's members are fetched from the NameServers.
     pub member_period: Duration,
-    /// `compatibleWithOldNameSrv`: heartbeats and questions that NameServers before 5.0 know too.
+    /// `compatibleWithOldNameSrv`: use heartbeats and queries that NameServers older than 5.0 also support.
     pub old_name_servers: bool,
 }
 

@@ -1,15 +1,16 @@
-//! Limits and times of lite topics (Java: `BrokerConfig`, `MessageStoreConfig`).
+//! Limits and timeouts of lite topics (Java: `BrokerConfig`, `MessageStoreConfig`).
 
 use crate::config::values::Values;
 
-/// Lite topics of a broker, whatever its quota.
+/// Upper limit on a broker's lite topics, regardless of its quota.
 const TOPICS_MAX: usize = 1_000_000;
 
-/// Lite topics.
+/// Limits and timeouts of lite topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lite {
-    /// `maxLmqConsumeQueueNum` with `enableLmqQuota`.
+    /// Maximum number of lite topics: `maxLmqConsumeQueueNum` if `enableLmqQuota` is set, and never more than one
+    /// million.
     pub topics_max: usize,
     /// `maxLiteSubscriptionCount`.
     pub subscriptions_max: usize,

@@ -1,6 +1,7 @@
-//! Types that cannot be wrong: built only from values that passed the table's kinds and bounds and the rules between keys.
+//! Validated option types. They are built only from values that passed the type and range checks of the key table and
+//! the rules between keys.
 //!
-//! Nothing mutates them later; a run-time change builds a new [`Broker`] (`super::update`).
+//! The options are immutable. A run-time change builds a new [`Broker`] (see `super::update`).
 
 mod broker;
 mod container;
@@ -33,31 +34,31 @@ pub use store::{Flush, FlushDiskType, KeyIndex, Retention, StoreOptions, Transfe
 pub use timers::Timers;
 pub use transactions::Transactions;
 
-/// Everything a process of this program does.
+/// The complete configuration of one mqcontainer process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// `[container]`.
     pub container: Container,
-    /// `[http]`; none when there is no such table.
+    /// `[http]`, or `None` if the table is absent.
     pub http: Option<Http>,
-    /// `[namesrv]`; none when there is no such table.
+    /// `[namesrv]`, or `None` if the table is absent.
     pub namesrv: Option<Namesrv>,
-    /// `[proxy]`; none when there is no such table.
+    /// `[proxy]`, or `None` if the table is absent.
     pub proxy: Option<Proxy>,
-    /// `[controller]`; none without such a table and without `enableControllerInNamesrv`.
+    /// `[controller]`, or `None` if the table is absent and `enableControllerInNamesrv` is not set.
     pub controller: Option<Controller>,
     /// `[[broker]]` in the order of the file, then `brokerConfigPaths`.
     pub brokers: Vec<Broker>,
-    /// Where the brokers are named, for those who change that.
+    /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.
     pub(in crate::config) declarations: BrokerDeclarations,
-    /// `[defaults]`, for brokers that come later.
+    /// `[defaults]`, kept for brokers that are added at run time.
     pub(in crate::config) defaults: Vec<RawEntry>,
-    /// What relative paths are relative to.
+    /// Base directory for relative paths.
     pub(in crate::config) current_dir: PathBuf,
 }
 
 impl Config {
-    /// Whether the brokers register at the NameServer inside only, which begins when they do.
+    /// Returns whether the brokers register only with the embedded NameServer, which starts together with them.
     #[must_use]
     pub fn uses_only_embedded_namesrv(&self) -> bool {
         let is_embedded = |address: &String| {

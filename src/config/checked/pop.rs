@@ -1,4 +1,4 @@
-//! How consumers pop (Java: `BrokerConfig`).
+//! Options for POP consumption (Java: `BrokerConfig`).
 
 use crate::config::values::Values;
 
@@ -6,7 +6,7 @@ use crate::config::values::Values;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Pop {
-    /// `defaultMessageRequestMode` is POP.
+    /// Whether `defaultMessageRequestMode` is POP.
     pub is_default_mode: bool,
     /// `defaultPopShareQueueNum`.
     pub default_sharing: i32,

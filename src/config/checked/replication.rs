@@ -1,27 +1,27 @@
-//! Options of copies on other brokers (Java: `MessageStoreConfig`).
+//! Replication options (Java: `MessageStoreConfig`).
 
 use std::time::Duration;
 
 use crate::config::values::Values;
 
-/// How a broker copies its log, or the log of its master.
+/// Options for commit log replication, on both masters and slaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replication {
-    /// `haMasterAddress`, `host:port`: a slave fetches from there, whatever the NameServers say.
+    /// `haMasterAddress` as `host:port`. A slave replicates from this address instead of the one from the NameServers.
     pub master_ha_address: Option<String>,
-    /// `haSendHeartbeatInterval`: a connection is not silent for longer.
+    /// `haSendHeartbeatInterval`: idle time on a connection after which a heartbeat is sent.
     pub heartbeat: Duration,
     /// `haHousekeepingInterval`: a connection that was silent this long is closed.
     pub housekeeping: Duration,
-    /// `haTransferBatchSize`: most bytes of the log in one frame.
+    /// `haTransferBatchSize`: maximum number of commit log bytes in one frame.
     pub batch_bytes: usize,
-    /// `haMaxGapNotInSync`: bytes a slave may be behind and still count as one that keeps up.
+    /// `haMaxGapNotInSync`: number of bytes by which a slave may lag and still count as in sync.
     pub max_gap_not_in_sync: i64,
-    /// `maxHaTransferByteInSecond` to one slave; none without `haFlowControlEnable`.
+    /// `maxHaTransferByteInSecond` per slave, or `None` unless `haFlowControlEnable` is set.
     pub flow_limit: Option<u64>,
-    /// `slaveTimeout`: a producer waits no longer for slaves (answer FLUSH_SLAVE_TIMEOUT).
+    /// `slaveTimeout`: how long a send waits for slaves before it gets FLUSH_SLAVE_TIMEOUT.
     pub slave_timeout: Duration,
-    /// `inSyncReplicas`: copies that SYNC_MASTER waits for, its own counted.
+    /// `inSyncReplicas`: number of replicas that a SYNC_MASTER waits for, including itself.
     pub in_sync: u32,
     /// `minInSyncReplicas`, at most `in_sync`.
     pub min_in_sync: u32,

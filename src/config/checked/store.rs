@@ -8,7 +8,7 @@ use crate::config::values::Values;
 /// Bytes of one consume queue entry; file sizes are rounded up to a multiple of it, as Java does.
 const CONSUME_QUEUE_ENTRY_BYTES: u64 = 20;
 
-/// Where and how one broker stores its messages.
+/// Options of one broker's message store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreOptions {
     /// `storePathRootDir`: everything but the commit log lives under it.
@@ -23,15 +23,15 @@ pub struct StoreOptions {
     pub max_message_bytes: usize,
     /// `checkCRCOnRecover`: recovery verifies the CRC of every body it scans.
     pub check_crc_on_recover: bool,
-    /// When written bytes are synced.
+    /// Options for flushing to disk.
     pub flush: Flush,
-    /// When old files are deleted.
+    /// Options for deleting old files.
     pub retention: Retention,
     /// The index by message key.
     pub index: KeyIndex,
-    /// How much one pull may carry.
+    /// Size limits of one pull.
     pub transfer: Transfer,
-    /// `enableLmq`: consumer offsets stand where Java keeps them then.
+    /// `enableLmq`: consumer offsets are kept in `lmqConsumerOffset.json`, as Java does in this mode.
     pub lmq: bool,
 }
 
@@ -60,55 +60,57 @@ impl StoreOptions {
         self.root.join("checkpoint")
     }
 
-    /// `<root>/deletedTopics`: those of which the log still has messages.
+    /// `<root>/deletedTopics`: deleted topics that still have messages in the commit log.
     #[must_use]
     pub fn deleted_topics(&self) -> PathBuf {
         self.root.join("deletedTopics")
     }
 
-    /// `<root>/queueEnds`: of queues whose messages have all expired, here or before this copy of the log began.
+    /// `<root>/queueEnds`: max offsets of queues whose messages have all expired, either on this broker or before this
+    /// replica's commit log began.
     #[must_use]
     pub fn queue_ends(&self) -> PathBuf {
         self.root.join("queueEnds")
     }
 
-    /// `<root>/lostMessages`: what damage has taken from this copy of the log.
+    /// `<root>/lostMessages`: record of the messages that this replica has lost to corruption.
     #[must_use]
     pub fn lost_messages(&self) -> PathBuf {
         self.root.join("lostMessages")
     }
 
-    /// `<root>/reserve`: space for a start on a full disk.
+    /// `<root>/reserve`: reserved space that lets the broker start on a full disk.
     #[must_use]
     pub fn reserve(&self) -> PathBuf {
         self.root.join("reserve")
     }
 
-    /// `<root>/epochFileCheckpoint` (Java: `storePathEpochFile`): who wrote which part of the log.
+    /// `<root>/epochFileCheckpoint` (Java: `storePathEpochFile`): records which epoch wrote each part of the commit
+    /// log.
     #[must_use]
     pub fn epoch_file(&self) -> PathBuf {
         self.root.join("epochFileCheckpoint")
     }
 
-    /// `<root>/slaves`: the slaves that a master had.
+    /// `<root>/slaves`: the slaves that have replicated from this master.
     #[must_use]
     pub fn slaves_file(&self) -> PathBuf {
         self.root.join("slaves")
     }
 
-    /// `<root>/give-way`: made by an operator when another copy of this log is the one that counts.
+    /// `<root>/give-way`: a marker that an operator creates to make this broker resync from another replica.
     #[must_use]
     pub fn resync_marker(&self) -> PathBuf {
         self.root.join("give-way")
     }
 
-    /// `<root>/abort`: there while the broker runs, left behind by a crash.
+    /// `<root>/abort`: exists while the broker runs, so finding it at startup indicates a crash.
     #[must_use]
     pub fn abort(&self) -> PathBuf {
         self.root.join("abort")
     }
 
-    /// `<root>/lock`: one process at a time.
+    /// `<root>/lock`: prevents two processes from opening the store at once.
     #[must_use]
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")
@@ -146,33 +148,35 @@ impl StoreOptions {
     }
 }
 
-/// `flushDiskType`: whether a producer waits for the sync.
+/// `flushDiskType`: whether a send waits for fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlushDiskType {
-    /// Answered after the write; synced on a timer.
+    /// A send is acknowledged after the write, and fsync runs periodically.
     Async,
-    /// Answered after the sync.
+    /// A send is acknowledged after fsync.
     Sync,
 }
 
-/// When written bytes are synced (Java: `CommitLog.FlushRealTimeService`, `GroupCommitService`, `FlushConsumeQueueService`).
+/// Options for flushing to disk (Java: `CommitLog.FlushRealTimeService`, `GroupCommitService`,
+/// `FlushConsumeQueueService`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flush {
     /// `flushDiskType`.
     pub disk: FlushDiskType,
     /// `flushIntervalCommitLog`.
     pub commit_log_interval: Duration,
-    /// `flushCommitLogLeastPages` of 4 KiB: fewer are left for the thorough flush.
+    /// `flushCommitLogLeastPages`: minimum number of dirty 4 KiB pages for a periodic flush. Less data waits for
+    /// `commit_log_thorough_interval`.
     pub commit_log_least_pages: u32,
     /// `flushCommitLogThoroughInterval`: everything is flushed this often.
     pub commit_log_thorough_interval: Duration,
     /// `flushIntervalConsumeQueue`.
     pub consume_queue_interval: Duration,
-    /// `flushConsumeQueueLeastPages` of 4 KiB.
+    /// `flushConsumeQueueLeastPages`, in pages of 4 KiB.
     pub consume_queue_least_pages: u32,
     /// `flushConsumeQueueThoroughInterval`.
     pub consume_queue_thorough_interval: Duration,
-    /// `syncFlushTimeout`: a producer waits no longer for a sync (answer FLUSH_DISK_TIMEOUT).
+    /// `syncFlushTimeout`: how long a send waits for fsync before it gets FLUSH_DISK_TIMEOUT.
     pub sync_timeout: Duration,
 }
 
@@ -194,7 +198,7 @@ impl Flush {
     }
 }
 
-/// When old files are deleted (Java: `DefaultMessageStore.CleanCommitLogService`).
+/// Options for deleting old files (Java: `DefaultMessageStore.CleanCommitLogService`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// `deleteWhen`: hours of the local day (0 to 23) in which expired files are deleted.
@@ -209,13 +213,13 @@ pub struct Retention {
     pub clean_interval: Duration,
     /// `destroyMapedFileIntervalForcibly`: a reader may keep a deleted file this long.
     pub destroy_forcibly_after: Duration,
-    /// `diskMaxUsedSpaceRatio` in percent: above it expired files go at any hour.
+    /// `diskMaxUsedSpaceRatio`: disk usage in percent above which expired files are deleted at any hour.
     pub disk_max_used_percent: u8,
-    /// `diskSpaceCleanForciblyRatio` in percent: above it files go before they expire.
+    /// `diskSpaceCleanForciblyRatio`: disk usage in percent above which files are deleted before they expire.
     pub disk_clean_forcibly_percent: u8,
     /// `diskSpaceWarningLevelRatio` in percent: above it writes are refused.
     pub disk_warning_percent: u8,
-    /// `cleanFileForciblyEnable`: whether files may go before they expire.
+    /// `cleanFileForciblyEnable`: whether files may be deleted before they expire.
     pub clean_forcibly: bool,
 }
 
@@ -243,13 +247,13 @@ pub struct KeyIndex {
     pub enabled: bool,
     /// `messageIndexSafe`: recovery does not trust index files newer than the checkpoint.
     pub safe: bool,
-    /// `maxHashSlotNum` of one file.
+    /// `maxHashSlotNum`: number of hash slots in one index file.
     pub hash_slots: u32,
-    /// `maxIndexNum` of one file.
+    /// `maxIndexNum`: number of entries in one index file.
     pub entries: u32,
 }
 
-/// How much one pull may carry (Java: `DefaultMessageStore.isTheBatchFull`).
+/// Size limits of one pull (Java: `DefaultMessageStore.isTheBatchFull`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
     /// `maxTransferBytesOnMessageInMemory`.
@@ -260,6 +264,7 @@ pub struct Transfer {
     pub disk_bytes: u64,
     /// `maxTransferCountOnMessageInDisk`.
     pub disk_messages: u32,
-    /// `accessMessageInMemoryMaxRatio`: percent of physical memory behind the end of the log that counts as in memory.
+    /// `accessMessageInMemoryMaxRatio`: size of the commit log's tail that counts as in memory, as a percentage of
+    /// physical memory.
     pub memory_percent: u8,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::config::values::Values;
 
-/// Which timers a broker takes, and how it keeps them.
+/// Limits and storage options for timer messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Timers {

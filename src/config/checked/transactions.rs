@@ -1,8 +1,8 @@
-//! When producers are asked about their transactions (Java: `BrokerConfig`).
+//! Options for transaction check-backs (Java: `BrokerConfig`).
 
 use crate::config::values::Values;
 
-/// Checks of transactions.
+/// Timing and limit of transaction check-backs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Transactions {

@@ -1,4 +1,5 @@
-//! Keys of `[container]`, `[http]` and `[namesrv]` (Java: `BrokerContainerConfig`, `NettyServerConfig`, `NamesrvConfig`).
+//! Keys of `[container]`, `[http]` and `[namesrv]` (Java: `BrokerContainerConfig`, `NettyServerConfig`,
+//! `NamesrvConfig`).
 
 use super::{I32_MAX, Key, Kind, MAIN_PORT, PORT, bytes, int, millis};
 use crate::config::units::TimeUnit;
@@ -10,13 +11,16 @@ pub(super) const CONTAINER: &[Key] = &[
         "listenPort",
         MAIN_PORT,
         "10811",
-        "Admin port of the container (mqadmin addBroker, removeBroker, getBrokerConfig); listenPort - 2 answers the same.",
+        "Admin port of the container (mqadmin addBroker, removeBroker, getBrokerConfig). listenPort - 2 serves the \
+         same requests.",
     ),
     Key::computed(
         "namesrvAddr",
         Kind::Addresses,
-        "without [namesrv] what the brokers name, else NAMESRV_ADDR of the environment, else the NameServer inside, else none",
-        "NameServers at which every broker registers; replaces namesrvAddr of the single brokers, as in Java's container.",
+        "the brokers' namesrvAddr (only without [namesrv]), else the NAMESRV_ADDR environment variable, else the \
+         embedded NameServer, else none",
+        "NameServers with which every broker registers. Overrides the namesrvAddr of individual brokers, as in \
+         Java's container.",
     )
     .reloadable(),
     Key::new(
@@ -29,21 +33,18 @@ pub(super) const CONTAINER: &[Key] = &[
         "brokerConfigPaths",
         Kind::List(':'),
         "",
-        "Java .conf files, one broker each, besides the [[broker]] tables.",
+        "Java .conf files, one per broker, loaded in addition to the [[broker]] tables.",
     ),
     Key::new(
         "configBlackList",
         Kind::List(';'),
         "configBlackList;brokerConfigPaths",
-        "Keys of this table that mqadmin updateBrokerConfig may not change; those of the default and rocketmqHome always.",
+        "Keys of this table that mqadmin updateBrokerConfig may not change. The default entries and rocketmqHome \
+         are always protected.",
     ),
     Key::new(
         "serverChannelMaxIdleTimeSeconds",
-        Kind::Time {
-            unit: TimeUnit::Seconds,
-            min: 1,
-            max: 86_400,
-        },
+        Kind::Time { unit: TimeUnit::Seconds, min: 1, max: 86_400 },
         "120",
         "A connection without traffic for this long is closed.",
     ),
@@ -51,63 +52,60 @@ pub(super) const CONTAINER: &[Key] = &[
         "serverWorkerThreads",
         int(1, 1024),
         "the number of processors, at most 8",
-        "Worker threads of the one runtime that serves all brokers; one more is kept in reserve for when a disk hangs.",
+        "Number of worker threads in the runtime that all brokers share. One extra thread is kept in reserve in \
+         case a disk hangs.",
     ),
     Key::computed(
         "rocketmqHome",
         Kind::Path,
-        "ROCKETMQ_HOME of the environment, else none",
-        "Shown to tools that ask for it; nothing is read from there.",
+        "the ROCKETMQ_HOME environment variable, else none",
+        "Reported to admin tools on request. No files are read from this directory.",
     ),
     Key::new(
         "limits.connections",
         int(1, 1_000_000),
         "20000",
-        "Open connections on all ports together; further ones are closed at once. Fewer where the process may open too few files for them \
-         beside those of its stores (ulimit -n).",
+        "Maximum number of open connections across all ports. Further connections are closed immediately. The limit \
+         is lowered if ulimit -n does not cover both the connections and the store files.",
     ),
     Key::new(
         "limits.inbound_bytes",
         bytes(16 * MIB, 1 << 40),
         "512MiB",
-        "Bytes of requests read and not answered yet, all brokers together. Each may have as much as it leaves to others, further ones are \
-         answered busy; so brokers that are stuck leave room for the rest.",
+        "Maximum total size of in-flight requests across all brokers. A broker may use only as much as it leaves \
+         free, so a stalled broker cannot starve the others. Further requests get a busy response.",
     ),
     Key::new(
         "limits.partial_bytes",
         bytes(32 * MIB, 1 << 40),
         "128MiB",
-        "Bytes of frames that have not arrived completely, all connections together: beyond it frames above 64 KiB wait, and above \
-         half of it frames that take longer than 5 s are closed. Every connection may hold one read of 64 KiB beyond it, in \
-         which a shorter frame has begun.",
+        "Maximum total size of partially received frames across all connections. At the limit, frames larger than \
+         64 KiB wait. Above half the limit, a connection whose frame takes longer than 5 s is closed. Each \
+         connection may also hold one 64 KiB read with the start of a smaller frame.",
     ),
     Key::new(
         "limits.outbound_bytes",
         bytes(16 * MIB, 1 << 40),
         "256MiB",
-        "Bytes that wait for slow readers, all connections together. Who reads steadily gets more when there is room again; beyond it \
-         connections that take nothing are closed.",
+        "Maximum total size of unsent responses across all connections. At the limit, responses are delayed until \
+         buffer space is free, and connections that have stopped reading are closed.",
     ),
-    Key::new(
-        "limits.io_threads",
-        int(1, 256),
-        "4",
-        "Threads of the shared pool for disk work that may block.",
-    ),
+    Key::new("limits.io_threads", int(1, 256), "4", "Number of threads in the shared pool for blocking disk I/O."),
     Key::new(
         "limits.outbox_frames",
         int(1, I32_MAX),
         "1024",
-        "Answers that may wait for a slow reader on one connection; it is not read beyond that.",
+        "Maximum number of unsent responses on one connection. At the limit, the server stops reading requests from \
+         that connection.",
     ),
     Key::computed(
         "log.file",
         Kind::Path,
         "none, the log goes to stderr",
-        "File for the log, which the program sets aside as .1, .2, ... when it is full; ~/ is the home directory.",
+        "Log file. A full file is rotated to .1, .2 and so on. ~/ stands for the home directory.",
     ),
-    Key::new("log.size", bytes(MIB, 1 << 40), "128MiB", "Length of one file of the log."),
-    Key::new("log.files", int(1, 1_000), "10", "Files of the log that are kept, with the one that is written."),
+    Key::new("log.size", bytes(MIB, 1 << 40), "128MiB", "Maximum size of one log file."),
+    Key::new("log.files", int(1, 1_000), "10", "Number of log files to keep, including the current one."),
 ];
 
 pub(super) const HTTP: &[Key] = &[Key::new(
@@ -118,43 +116,44 @@ pub(super) const HTTP: &[Key] = &[Key::new(
 )];
 
 pub(super) const NAMESRV: &[Key] = &[
-    Key::new("listenPort", PORT, "9876", "Port of the NameServer inside."),
+    Key::new("listenPort", PORT, "9876", "Port of the embedded NameServer."),
     Key::computed("bindAddress", Kind::Ip, "bindAddress of [container]", "Address on which the NameServer listens."),
     Key::computed(
         "kvConfigPath",
         Kind::Path,
         "$HOME/namesrv/kvConfig.json",
-        "File of the key-value configuration (mqadmin updateKvConfig, order topics). Beside it stands which brokers mqadmin wipeWritePerm has closed.",
+        "File that stores the key-value configuration (mqadmin updateKvConfig, ordered topics). The brokers made \
+         read-only by mqadmin wipeWritePerm are recorded next to it.",
     ),
     Key::new(
         "supportActingMaster",
         Kind::Bool,
         "false",
-        "Show the slave with the smallest id as acting master of a group without master.",
+        "In a broker group without a master, list the slave with the smallest id as acting master.",
     ),
     Key::new(
         "notifyMinBrokerIdChanged",
         Kind::Bool,
         "false",
-        "Tell the brokers of a group when its smallest broker id changes.",
+        "Notify the brokers of a group when its smallest broker id changes.",
     ),
     Key::new(
         "scanNotActiveBrokerInterval",
         millis(10, 3_600_000),
         "5000",
-        "How often brokers whose heartbeats have stopped are looked for.",
+        "Interval between scans for brokers whose heartbeats have stopped.",
     ),
     Key::new(
         "returnOrderTopicConfigToBroker",
         Kind::Bool,
         "true",
-        "Answer registrations with the configuration of ordered topics.",
+        "Include the configuration of ordered topics in registration responses.",
     ),
     Key::new(
         "enableControllerInNamesrv",
         Kind::Bool,
         "false",
-        "Start a Controller too; its keys may stand in this table or file.",
+        "Also start a Controller. Its keys may be set in this table or file.",
     ),
     Key::new("orderMessageEnable", Kind::Bool, "false", "Put the configuration of ordered topics into routes."),
     Key::new(
@@ -167,6 +166,7 @@ pub(super) const NAMESRV: &[Key] = &[
         "configBlackList",
         Kind::List(';'),
         "configBlackList;configStorePath;kvConfigPath",
-        "Keys of this table that mqadmin updateNamesrvConfig may not change; those of the default and rocketmqHome always.",
+        "Keys of this table that mqadmin updateNamesrvConfig may not change. The default entries and rocketmqHome \
+         are always protected.",
     ),
 ];

@@ -7,60 +7,66 @@ pub(super) const KEYS: &[Key] = &[
         "controllerDLegerGroup",
         Kind::Name,
         "`controller`",
-        "Name of the Controllers' group, the same for all of them.",
+        "Name of the Controller group. It must be the same on all Controllers.",
     ),
     Key::computed(
         "controllerDLegerPeers",
         Kind::Peers,
         "one Controller, on port 9878 of this machine",
-        "One, three or five Controllers, with the addresses at which brokers, tools and the others reach them; this one listens on its own port.",
+        "The one, three or five Controllers of the group, with the addresses at which brokers, tools and other \
+         Controllers reach them. This Controller listens on the port of its own entry.",
     ),
     Key::computed(
         "controllerDLegerSelfId",
         Kind::Member,
-        "the only one",
-        "Which of controllerDLegerPeers this Controller is.",
+        "the only peer, if there is just one",
+        "Id of this Controller in controllerDLegerPeers.",
     ),
     Key::computed(
         "controllerStorePath",
         Kind::Path,
         "$HOME/DLedgerController",
-        "Where it keeps its file, in a folder of its own: controller-n0 for n0.",
+        "Directory for the Controller's state. Each Controller uses its own subdirectory, such as controller-n0 for \
+         n0.",
     ),
     Key::computed("bindAddress", Kind::Ip, "bindAddress of [container]", "Address on which the Controller listens."),
     Key::new(
         "enableElectUncleanMaster",
         Kind::Bool,
         "false",
-        "Elect a replica that is not in sync when no other is alive; acknowledged messages may be lost.",
+        "Elect an out-of-sync replica if no in-sync replica is alive. Acknowledged messages may be lost.",
     )
     .reloadable(),
     Key::new(
         "notifyBrokerRoleChanged",
         Kind::Bool,
         "true",
-        "Tell Java brokers of a new master at once, before they ask; ours are always told.",
+        "Notify Java brokers of a new master immediately instead of waiting for their next poll. mqcontainer \
+         brokers are always notified.",
     )
     .reloadable(),
     Key::new(
         "controllerHeartBeatTimeoutMills",
         millis(100, 3_600_000),
         "10000",
-        "How long a broker may be silent that does not say so itself, or has not been heard since the start.",
+        "Heartbeat timeout for brokers that do not report their own, or that have sent no heartbeat since the \
+         Controller started.",
     )
     .reloadable(),
     Key::new(
         "scanNotActiveBrokerInterval",
         millis(10, 3_600_000),
         "5000",
-        "How often all brokers are looked at; a silent master is replaced when its time is up, whatever this says.",
+        "Interval between scans of all brokers. A master is replaced as soon as its heartbeat times out, regardless \
+         of this interval.",
     )
     .reloadable(),
     Key::new(
         "controllerType",
         Kind::Words(&["DLedger", "jRaft"]),
         "DLedger",
-        "With jRaft the four keys below give the defaults of group, peers and own id; the Controller is the same.",
+        "With jRaft, the four jRaft keys supply the defaults for the group name, the peers and this Controller's \
+         id. The implementation is the same for both types.",
     ),
     Key::new("jRaftGroupId", Kind::Name, "jRaft-Controller", "Name of the group."),
     Key::new(
@@ -73,14 +79,16 @@ pub(super) const KEYS: &[Key] = &[
         "jRaftInitConf",
         Kind::Addresses,
         "localhost:9880,localhost:9881,localhost:9882",
-        "Their names, in the same order; nobody listens there.",
+        "jRaft ids of the Controllers, in the order of jRaftControllerRPCAddr. These addresses are only \
+         identifiers; no port is opened for them.",
     ),
-    Key::new("jRaftServerId", Kind::Address, "localhost:9880", "Which of jRaftInitConf this Controller is."),
+    Key::new("jRaftServerId", Kind::Address, "localhost:9880", "This Controller's entry in jRaftInitConf."),
     Key::computed(
         "configStorePath",
         Kind::Path,
         "none",
-        "The properties file into which mqadmin updateControllerConfig writes; name the Controller's own, and changes outlast a restart.",
+        "Properties file to which mqadmin updateControllerConfig writes. Set it to the Controller's own \
+         configuration file so that changes survive a restart.",
     ),
     Key::new(
         "configBlackList",
@@ -90,7 +98,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
 ];
 
-/// The other names of `ControllerConfig` and `JraftConfig`.
+/// The remaining keys of Java's `ControllerConfig` and `JraftConfig`.
 pub(super) const KNOWN_TO_JAVA: &str = "
     controllerRequestThreadPoolQueueCapacity controllerThreadPoolNums electMasterMaxRetryCount isProcessReadEvent
     jRaftElectionTimeoutMs jRaftScanWaitTimeoutMs jRaftSnapshotIntervalSecs listenPort mappedFileSize

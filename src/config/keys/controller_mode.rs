@@ -9,56 +9,67 @@ pub(super) const KEYS: &[Key] = &[
         "enableControllerMode",
         Kind::Bool,
         "false",
-        "Let a Controller choose the master among the brokers of this name. brokerRole means nothing then, and brokerId only tells \
-         brokers of one name in one container apart.",
+        "Let a Controller elect the master among the brokers with this brokerName. brokerRole is then ignored, and \
+         brokerId only distinguishes brokers of the same name within one container.",
     ),
-    Key::new("controllerAddr", Kind::Addresses, "", "All Controllers of the group that decides for this broker."),
+    Key::new(
+        "controllerAddr",
+        Kind::Addresses,
+        "",
+        "Addresses of all Controllers in the group that manages this broker.",
+    ),
     Key::new(
         "controllerHeartBeatTimeoutMills",
         millis(100, HOUR),
         "10000",
-        "Silence after which the Controller replaces this broker as master; it stops taking messages before.",
+        "Time without a heartbeat after which the Controller replaces this broker as master. The broker stops \
+         accepting messages before that.",
     ),
     Key::new(
         "syncBrokerMetadataPeriod",
         millis(10, HOUR),
         "5000",
-        "The longest time between two questions to the Controller who is master; each heartbeat is one.",
+        "Maximum interval between queries to the Controller for the current master. Every heartbeat also counts as \
+         a query.",
     ),
     Key::new(
         "allAckInSyncStateSet",
         Kind::Bool,
         "false",
-        "Answer a producer, and show its message, when the whole SyncStateSet has it. Only then an election loses no message.",
+        "Acknowledge a message, and make it visible to consumers, only when the whole SyncStateSet has it. Without \
+         this, a failover can lose messages.",
     ),
     Key::new(
         "haMaxTimeSlaveNotCatchup",
         millis(10, HOUR),
         "15000",
-        "A slave that is behind for longer leaves the SyncStateSet; one whose connection has ended leaves at once.",
+        "A slave that lags for longer than this is removed from the SyncStateSet. A slave that disconnects is \
+         removed immediately.",
     ),
     Key::new(
         "asyncLearner",
         Kind::Bool,
         "false",
-        "Copy the log, but stay out of the SyncStateSet: nobody waits for it, and it is not elected.",
+        "Replicate the commit log without joining the SyncStateSet. Sends do not wait for this broker, and it is \
+         never elected.",
     ),
     Key::new(
         "brokerElectionPriority",
         int(i32::MIN as i64, i32::MAX as i64),
         "2147483647",
-        "Of replicas with equal logs the one with the smallest number is elected.",
+        "Among replicas with equal commit logs, the one with the smallest value is elected.",
     ),
     Key::computed(
         "storePathBrokerIdentity",
         Kind::Path,
         "brokerIdentity under storePathRootDir",
-        "File with the id that the Controller has given this broker.",
+        "File that stores the broker id assigned by the Controller.",
     ),
     Key::computed(
         "storePathEpochFile",
         Kind::Path,
         "epochFileCheckpoint under storePathRootDir",
-        "File that says which master wrote which part of the log; another place counts with enableControllerMode only.",
+        "File that records which master epoch wrote each part of the commit log. A custom path applies only with \
+         enableControllerMode.",
     ),
 ];

@@ -1,4 +1,4 @@
-//! Keys of members of a DLedger group (Java: `MessageStoreConfig`, `DLedgerConfig`), and our own under `raft.`.
+//! Keys of DLedger group members (Java: `MessageStoreConfig`, `DLedgerConfig`), and the mqcontainer keys under `raft.`.
 
 use super::{Key, Kind, millis};
 
@@ -7,47 +7,44 @@ pub(super) const KEYS: &[Key] = &[
         "enableDLegerCommitLog",
         Kind::Bool,
         "false",
-        "Make the broker a member of a DLedger group, which elects its leader and acknowledges by majority. brokerRole, brokerId and \
-         haListenPort mean nothing then.",
+        "Make the broker a member of a DLedger group, which elects its leader and acknowledges a message once a \
+         majority has it. brokerRole, brokerId and haListenPort are then ignored.",
     ),
     Key::computed(
         "dLegerGroup",
         Kind::Name,
         "brokerName",
-        "Name of the DLedger group; all its members have this and the brokerName in common.",
+        "Name of the DLedger group. All members must have the same dLegerGroup and the same brokerName.",
     ),
     Key::new(
         "dLegerPeers",
         Kind::Peers,
         "",
-        "The members of the DLedger group with the ports at which they speak to each other; this broker listens on its own.",
+        "Members of the DLedger group and the addresses at which they reach each other. This broker listens on the \
+         port of its own entry.",
     )
     .reloadable(),
-    Key::new("dLegerSelfId", Kind::Member, "", "Which of dLegerPeers this broker is; its number replaces brokerId."),
-    Key::new(
-        "preferredLeaderId",
-        Kind::Members,
-        "",
-        "Members that are to lead when they can, the first of them before the others.",
-    )
-    .reloadable(),
+    Key::new("dLegerSelfId", Kind::Member, "", "Id of this broker in dLegerPeers. Its numeric part replaces brokerId."),
+    Key::new("preferredLeaderId", Kind::Members, "", "Members that are preferred as leader, in order of preference.")
+        .reloadable(),
     Key::new(
         "raft.heartbeat_millis",
         millis(10, 60_000),
         "200",
-        "How often the leader of a DLedger group shows that it is there.",
+        "Interval between heartbeats from the leader of a DLedger group.",
     ),
     Key::new(
         "raft.election_timeout_millis",
         Kind::Span { min: 50, max: 600_000 },
         "1000;2000",
-        "Silence of the leader after which a member stands for election: chosen anew between these two each time.",
+        "Time without contact from the leader after which a member starts an election. Each timeout is chosen at \
+         random between the two values.",
     ),
     Key::new(
         "raft.learners",
         Kind::Members,
         "",
-        "Those of dLegerPeers that copy the log and neither vote nor count for a majority.",
+        "Members of dLegerPeers that replicate the commit log but neither vote nor count towards a majority.",
     )
     .reloadable(),
 ];

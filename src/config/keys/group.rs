@@ -1,4 +1,4 @@
-//! Keys of a group of brokers whose slaves stand in for their master (Java: `BrokerConfig`).
+//! Keys for slave-acting-master mode in a broker group (Java: `BrokerConfig`).
 
 use super::{Key, Kind, millis};
 
@@ -9,20 +9,22 @@ pub(super) const KEYS: &[Key] = &[
         "enableSlaveActingMaster",
         Kind::Bool,
         "false",
-        "Let the living broker with the smallest id act when the master is gone: consumers go on there, delayed messages too. \
-         Set it on all brokers of the name, with slaveReadEnable, and supportActingMaster on the NameServers.",
+        "While the master is down, let the live broker with the smallest id act as master, so that consumption and \
+         delivery of delayed messages continue. Set it together with slaveReadEnable on all brokers of the group, \
+         and set supportActingMaster on the NameServers.",
     ),
     Key::new(
         "skipPreOnline",
         Kind::Bool,
         "false",
-        "With enableSlaveActingMaster, take part in the group at once instead of first taking over what the others have.",
+        "With enableSlaveActingMaster, go online immediately instead of first catching up with the other brokers of \
+         the group.",
     ),
     Key::new(
         "enableRemoteEscape",
         Kind::Bool,
         "false",
-        "Let an acting slave give delayed messages and those consumers send back to masters of other containers too.",
+        "Let an acting master also forward delayed messages and consumer retries to masters in other containers.",
     ),
     Key::new(
         "lockInStrictMode",
@@ -34,18 +36,19 @@ pub(super) const KEYS: &[Key] = &[
         "brokerNotActiveTimeoutMillis",
         millis(1000, HOUR),
         "10000",
-        "With enableSlaveActingMaster, silence after which the NameServers drop this broker.",
+        "With enableSlaveActingMaster, the time without a heartbeat after which the NameServers unregister this \
+         broker.",
     ),
     Key::new(
         "syncBrokerMemberGroupPeriod",
         millis(100, HOUR),
         "1000",
-        "With enableSlaveActingMaster, how often the NameServers are asked who is there.",
+        "With enableSlaveActingMaster, how often the broker fetches the members of its group from the NameServers.",
     ),
     Key::new(
         "compatibleWithOldNameSrv",
         Kind::Bool,
         "true",
-        "With enableSlaveActingMaster, send heartbeats and questions that NameServers before 5.0 know too.",
+        "With enableSlaveActingMaster, use heartbeats and queries that NameServers older than 5.0 also support.",
     ),
 ];

@@ -1,13 +1,14 @@
-//! Names that Java knows, read as setters from the 5.5.0 jars. A name that is implemented later need not be removed.
+//! Configuration keys that Java accepts, taken from the setters in the 5.5.0 jars. A key may stay in these lists after
+//! mqcontainer implements it.
 
 use super::{Refused, Section};
 
-/// Keys whose neglect would lose, hide or expose messages.
+/// Keys that are rejected because ignoring them would lose, hide or expose messages.
 pub(super) const REFUSED: &[Refused] = &[
     Refused {
         name: "duplicationEnable",
         allowed: "false",
-        why: "duplication does not work in a container, in Java either",
+        why: "duplication is not supported in a container, not even in Java",
     },
     Refused { name: "storeType", allowed: "default", why: "only Java's default file layout can be read and written" },
     Refused {
@@ -38,7 +39,7 @@ pub(super) const REFUSED: &[Refused] = &[
     },
 ];
 
-/// Keys found in many published `.conf` files that no RocketMQ 5 reads.
+/// Keys that appear in many published `.conf` files but that RocketMQ 5 does not read, each with its warning.
 pub(super) const OBSOLETE_KEYS: &[(&str, &str)] = &[
     (
         "storePathConsumeQueue",
@@ -51,7 +52,7 @@ pub(super) const OBSOLETE_KEYS: &[(&str, &str)] = &[
     ("mapedFileSizeConsumeQueue", "Java 5 ignores this spelling: write mappedFileSizeConsumeQueue"),
 ];
 
-/// The names Java knows in `section` beyond the refused ones; implemented ones may be among them.
+/// Returns the keys that Java accepts in `section`, except the refused ones. The result may include implemented keys.
 pub(super) fn names(section: Section) -> impl Iterator<Item = &'static str> {
     let lists: &[&'static str] = match section {
         Section::Container => &[CONTAINER_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
@@ -76,7 +77,7 @@ const READ_FROM_PROPERTIES: &str = "
     bindAddress rmqAddressServerDomain rmqAddressServerSubGroup
 ";
 
-/// `BrokerConfig`.
+/// Keys of Java's `BrokerConfig`.
 const BROKER_CONFIG: &str = "
     accountStatsEnable accountStatsPrintZeroValues ackMessageThreadPoolNums ackThreadPoolQueueCapacity
     adminBrokerThreadPoolNums adminBrokerThreadPoolQueueCapacity allowRecallWhenBrokerNotWriteable appendAckAsync
@@ -131,7 +132,7 @@ const BROKER_CONFIG: &str = "
     waitTimeMillsInTransactionQueue
 ";
 
-/// `MessageStoreConfig`.
+/// Keys of Java's `MessageStoreConfig`.
 const MESSAGE_STORE_CONFIG: &str = "
     accessMessageInMemoryHotRatio allAckInSyncStateSet appendTopicForTimerDeleteKey asyncLearner
     autoMessageVersionOnTopicLen batchDispatchRequestThreadPoolNums bitMapLengthConsumeQueueExt
@@ -176,7 +177,7 @@ const MESSAGE_STORE_CONFIG: &str = "
     warmMapedFileEnable writeWithoutMmap
 ";
 
-/// `AuthConfig`.
+/// Keys of Java's `AuthConfig`.
 const AUTH_CONFIG: &str = "
     aclCacheExpiredSecond aclCacheMaxNum aclCacheRefreshSecond authConfigPath authenticationMetadataProvider
     authenticationProvider authenticationStrategy authenticationWhitelist authorizationMetadataProvider
@@ -186,12 +187,12 @@ const AUTH_CONFIG: &str = "
     userCacheExpiredSecond userCacheMaxNum userCacheRefreshSecond
 ";
 
-/// `BrokerContainerConfig`.
+/// Keys of Java's `BrokerContainerConfig`.
 const CONTAINER_CONFIG: &str = "
     fetchNamesrvAddrByAddressServer fetchNameSrvAddrByDnsLookup fetchNamesrvAddrInterval updateNamesrvAddrInterval
 ";
 
-/// `NettyServerConfig` but `listenPort` and `bindAddress`, which every server here has.
+/// Keys of Java's `NettyServerConfig`, except `listenPort` and `bindAddress`, which each server declares itself.
 const NETTY_SERVER_CONFIG: &str = "
     enableShutdownGracefully serverAsyncSemaphoreValue serverCallbackExecutorThreads serverChannelMaxIdleTimeSeconds
     serverNettyWorkerGroupEnable serverOnewaySemaphoreValue serverPooledByteBufAllocatorEnable serverSelectorThreads
@@ -199,7 +200,7 @@ const NETTY_SERVER_CONFIG: &str = "
     useEpollNativeSelector writeBufferHighWaterMark writeBufferLowWaterMark
 ";
 
-/// `NettyClientConfig`.
+/// Keys of Java's `NettyClientConfig`.
 const NETTY_CLIENT_CONFIG: &str = "
     channelNotActiveInterval clientAsyncSemaphoreValue clientCallbackExecutorThreads clientChannelMaxIdleTimeSeconds
     clientCloseSocketIfTimeout clientOnewaySemaphoreValue clientPooledByteBufAllocatorEnable clientSocketRcvBufSize
@@ -207,7 +208,7 @@ const NETTY_CLIENT_CONFIG: &str = "
     enableReconnectForGoAway maxReconnectIntervalTimeSeconds scanAvailableNameSrv socksProxyConfig useTLS
 ";
 
-/// `NamesrvConfig`.
+/// Keys of Java's `NamesrvConfig`.
 const NAMESRV_CONFIG: &str = "
     clientRequestThreadPoolNums clientRequestThreadPoolQueueCapacity clusterTest configStorePath defaultThreadPoolNums
     defaultThreadPoolQueueCapacity enableAllTopicList enableControllerInNamesrv enableTopicList needWaitForService

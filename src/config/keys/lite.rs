@@ -5,41 +5,46 @@ use super::{Key, Kind, int, millis};
 const YEAR: i64 = 365 * 24 * 3_600_000;
 
 pub(super) const KEYS: &[Key] = &[
-    Key::new("enableLmqQuota", Kind::Bool, "false", "Allow maxLmqConsumeQueueNum lite topics instead of a million.")
-        .reloadable(),
+    Key::new(
+        "enableLmqQuota",
+        Kind::Bool,
+        "false",
+        "Limit the number of lite topics to maxLmqConsumeQueueNum instead of one million.",
+    )
+    .reloadable(),
     Key::new(
         "maxLmqConsumeQueueNum",
         int(0, i32::MAX as i64),
         "20000",
-        "With enableLmqQuota, lite topics that may hold messages.",
+        "With enableLmqQuota, the maximum number of lite topics that hold messages.",
     )
     .reloadable(),
     Key::new(
         "maxLiteSubscriptionCount",
         int(0, i64::MAX),
         "100000",
-        "Subscriptions to lite topics, of all clients together.",
+        "Maximum number of lite topic subscriptions across all clients.",
     )
     .reloadable(),
     Key::new(
         "liteSubscriptionCheckTimeoutMills",
         millis(1, YEAR),
         "180000",
-        "Silence after which a client loses its lite topics.",
+        "Time of inactivity after which a client loses its lite topic subscriptions.",
     )
     .reloadable(),
     Key::new(
         "liteTtlCheckInterval",
         millis(1, YEAR),
         "120000",
-        "How often lite topics are looked at for their lite.topic.expiration.",
+        "Interval between checks for expired lite topics (lite.topic.expiration).",
     )
     .reloadable(),
     Key::new(
         "minLiteTTl",
         millis(0, YEAR),
         "900000",
-        "No lite topic expires so soon after its last message, or after the broker's start.",
+        "Minimum time before a lite topic expires, counted from its last message and from the broker's start.",
     )
     .reloadable(),
     Key::idle(

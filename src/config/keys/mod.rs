@@ -1,4 +1,5 @@
-//! The one table of keys. Defaults, `mqcontainer check`, `container.toml` and docs/reference/configuration.md follow it.
+//! The table of all configuration keys. Defaults, `mqcontainer check`, `container.toml` and
+//! docs/reference/configuration.md follow it.
 
 mod broker;
 mod container;
@@ -18,7 +19,7 @@ mod unsupported;
 
 use super::units::{TimeUnit, show_bytes};
 
-/// Which table of the TOML a key belongs to.
+/// The TOML table to which a key belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Section {
     /// `[container]`.
@@ -36,11 +37,11 @@ pub enum Section {
 }
 
 impl Section {
-    /// All, in the order of `container.toml`.
+    /// All sections, in the order of `container.toml`.
     pub const ALL: [Section; 6] =
         [Section::Container, Section::Http, Section::Namesrv, Section::Broker, Section::Proxy, Section::Controller];
 
-    /// As it is written in messages.
+    /// Returns the table header as it appears in messages.
     #[must_use]
     pub fn title(self) -> &'static str {
         match self {
@@ -88,12 +89,12 @@ impl Section {
         }
     }
 
-    /// The names Java 5.5.0 knows and this program does not implement.
+    /// Returns the keys that Java 5.5.0 accepts and mqcontainer does not implement.
     pub fn known_to_java(self) -> impl Iterator<Item = &'static str> {
         java::names(self).filter(move |name| self.key(name).is_none())
     }
 
-    /// Names people copy from each other and no RocketMQ 5 reads, each with what to say about it.
+    /// Returns the keys that are common in published files but that RocketMQ 5 does not read, each with its warning.
     #[must_use]
     pub fn obsolete_keys(self) -> &'static [(&'static str, &'static str)] {
         match self {
@@ -102,7 +103,7 @@ impl Section {
         }
     }
 
-    /// Whether somebody reads that name in such a file, or at least writes it there.
+    /// Returns whether `name` is an implemented, refused, obsolete or Java-only key of this section.
     #[must_use]
     pub fn knows(self, name: &str) -> bool {
         self.key(name).is_some()
@@ -111,25 +112,25 @@ impl Section {
             || self.known_to_java().any(|known| known == name)
     }
 
-    /// The implemented key of that name.
+    /// Returns the implemented key with this name.
     #[must_use]
     pub fn key(self, name: &str) -> Option<&'static Key> {
         self.keys().find(|key| key.name == name)
     }
 
-    /// What a text means as the value of one of its keys; none when the key or the value is none.
+    /// Parses `text` as a value of the key `name`. Returns `None` if the key is unknown or the value is invalid.
     pub(crate) fn parse_value(self, name: &str, text: &str) -> Option<super::Value> {
         self.key(name)?.kind.read(&super::raw::RawValue::Text(text.to_owned()))
     }
 
-    /// The table that implements `name` when this one does not.
+    /// Returns the title of another table that implements `name`, if any.
     #[must_use]
     pub fn other_section_with(self, name: &str) -> Option<&'static str> {
         let mut others = Section::ALL.into_iter().filter(|other| *other != self);
         others.find(|other| other.key(name).is_some()).map(Section::title)
     }
 
-    /// The known name nearest to `name`: same letters in another case, or at most a third of the letters changed.
+    /// Returns the known key closest to `name`, ignoring case, if at most a third of its characters differ.
     #[must_use]
     pub fn nearest(self, name: &str) -> Option<&'static str> {
         let names = self
@@ -141,7 +142,8 @@ impl Section {
     }
 }
 
-/// The candidate with the smallest edit distance to `name`, case not counted, if that is at most a third of its length.
+/// Returns the candidate with the smallest case-insensitive edit distance to `name`, if that distance is at most a
+/// third of the candidate's length.
 pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let lower = name.to_lowercase();
     candidates
@@ -151,7 +153,7 @@ pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
         .map(|(_, candidate)| candidate)
 }
 
-/// Levenshtein's distance in characters.
+/// Returns the Levenshtein distance in characters.
 fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
@@ -170,19 +172,20 @@ fn edit_distance(a: &str, b: &str) -> usize {
 /// One implemented key.
 #[derive(Debug)]
 pub struct Key {
-    /// Java's spelling; our own keys are in snake_case behind the name of their table (`limits.io_threads`).
+    /// The name in Java's spelling. Keys specific to mqcontainer are in snake_case and prefixed with their sub-table
+    /// (`limits.io_threads`).
     pub name: &'static str,
-    /// What its values look like.
+    /// The type and range of the key's values.
     pub kind: Kind,
-    /// Its value when it is given nowhere.
+    /// The value used when the key is not set.
     pub default: Default,
     /// Whether UPDATE_BROKER_CONFIG (25) may change it while the process runs.
     pub reloadable: bool,
-    /// One sentence.
+    /// Description for the reference documentation.
     pub doc: &'static str,
-    /// Whether a number out of bounds means the nearest one within, as in Java.
+    /// Whether an out-of-range number is clamped to the nearest bound, as in Java.
     pub clamped: bool,
-    /// Why it does nothing here, if Java has a use for it and this program has not.
+    /// The reason that the key has no effect, if Java uses it and mqcontainer does not.
     pub idle: Option<&'static str>,
 }
 
@@ -191,7 +194,7 @@ impl Key {
         Key { name, kind, default: Default::Value(default), reloadable: false, doc, clamped: false, idle: None }
     }
 
-    /// The default follows from something else, as `words` say.
+    /// Creates a key whose default is derived from other values, as `description` explains.
     const fn computed(name: &'static str, kind: Kind, description: &'static str, doc: &'static str) -> Key {
         Key { default: Default::Computed(description), ..Key::new(name, kind, "", doc) }
     }
@@ -200,7 +203,7 @@ impl Key {
         Key { default: Default::Required, ..Key::new(name, kind, "", doc) }
     }
 
-    /// Known to Java and without effect here; any value of its kind is taken.
+    /// Creates a Java key that has no effect in mqcontainer. Any valid value is accepted.
     const fn idle(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Key {
         Key { idle: Some(reason), ..Key::new(name, kind, default, reason) }
     }
@@ -214,14 +217,14 @@ impl Key {
     }
 }
 
-/// The value of a key that is given nowhere.
+/// The value of a key that is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Default {
-    /// This text, read as if it stood in a file.
+    /// A fixed default, parsed like a value in a file.
     Value(&'static str),
-    /// It follows from other values or from the machine, in these words.
+    /// A default derived from other values or from the host. The text describes it for the documentation.
     Computed(&'static str),
-    /// It must be given.
+    /// The key has no default and must be set.
     Required,
 }
 
@@ -232,36 +235,36 @@ pub struct Refused {
     pub name: &'static str,
     /// The only value accepted, Java's default.
     pub allowed: &'static str,
-    /// Why no other value is.
+    /// The reason that other values are rejected.
     pub why: &'static str,
 }
 
-/// What the values of a key look like.
+/// The type and range of a key's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// true or false.
     Bool,
     /// A whole number.
     Int {
-        /// Smallest.
+        /// Minimum value.
         min: i64,
-        /// Largest.
+        /// Maximum value.
         max: i64,
     },
     /// Bytes, a number or "1GiB".
     Bytes {
-        /// Smallest.
+        /// Minimum size in bytes.
         min: i64,
-        /// Largest.
+        /// Maximum size in bytes.
         max: i64,
     },
     /// A time, a number of `unit`s or "72h".
     Time {
-        /// What a plain number counts.
+        /// The unit of a number without a suffix.
         unit: TimeUnit,
-        /// Smallest, in `unit`s.
+        /// Minimum value, in `unit`s.
         min: i64,
-        /// Largest, in `unit`s.
+        /// Maximum value, in `unit`s.
         max: i64,
     },
     /// One of these words.
@@ -278,23 +281,23 @@ pub enum Kind {
     Host,
     /// `ip:port`.
     Endpoint,
-    /// `host:port`, or nothing.
+    /// `host:port`, or an empty string.
     Address,
-    /// `host:port` several times, a list or one text separated by `;`.
+    /// Several `host:port` addresses, as a list or as one string separated by `;`.
     Addresses,
-    /// Texts, a list or one text with this separator.
+    /// Several strings, as a list or as one string with this separator.
     List(char),
-    /// `n0-host:port` several times, a list or one text separated by `;`.
+    /// Several `n0-host:port` peers, as a list or as one string separated by `;`.
     Peers,
-    /// `n0`: a letter and digits, or nothing.
+    /// A member id such as `n0` (a letter and digits), or an empty string.
     Member,
-    /// Such ids, a list or one text separated by `;`.
+    /// Several member ids, as a list or as one string separated by `;`.
     Members,
     /// Two times in milliseconds, the shorter first, a list or one text separated by `;`.
     Span {
-        /// Smallest of both.
+        /// Minimum for both times.
         min: i64,
-        /// Largest of both.
+        /// Maximum for both times.
         max: i64,
     },
     /// Hours of the day, 00 to 23, separated by `;`.
@@ -304,7 +307,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// What a value must be, in words for messages and the documentation.
+    /// Describes the accepted values, for error messages and the documentation.
     #[must_use]
     pub fn describe(&self) -> String {
         match *self {
@@ -340,7 +343,7 @@ impl Kind {
 }
 
 const PORT: Kind = Kind::Int { min: 1, max: 65535 };
-/// `listenPort` - 2 is a port too.
+/// A main port. The range leaves room for the fast port at `listenPort` - 2.
 const MAIN_PORT: Kind = Kind::Int { min: 3, max: 65534 };
 const I32_MAX: i64 = i32::MAX as i64;
 

@@ -1,4 +1,4 @@
-//! Keys of consumers that pop, and of load balancing at the broker (Java: `BrokerConfig`).
+//! Keys for POP consumption and broker-side load balancing (Java: `BrokerConfig`).
 
 use super::{Key, Kind, int};
 
@@ -9,43 +9,47 @@ pub(super) const KEYS: &[Key] = &[
         "defaultMessageRequestMode",
         Kind::Words(&["PULL", "POP"]),
         "PULL",
-        "How consumers that leave load balancing to the broker read, unless mqadmin setConsumeMode says otherwise.",
+        "Request mode of consumers that use broker-side load balancing, unless mqadmin setConsumeMode overrides it.",
     )
     .reloadable(),
     Key::new(
         "defaultPopShareQueueNum",
         int(-1, INT_MAX),
         "-1",
-        "With that mode POP, a consumer also pops the queues of so many others; below 1 each pops all queues.",
+        "When the default mode is POP, each consumer also pops the queues of this many other consumers. Below 1, \
+         every consumer pops all queues.",
     )
     .reloadable(),
     Key::new(
         "serverLoadBalancerEnable",
         Kind::Bool,
         "true",
-        "Share queues out among such consumers; else each gets all.",
+        "Distribute queues among consumers that use broker-side load balancing. If false, every consumer gets all \
+         queues.",
     )
     .reloadable(),
     Key::new(
         "popPollingSize",
         int(0, INT_MAX),
         "1024",
-        "Pops of one group that may wait for one queue, or for all of a topic.",
+        "Maximum number of one group's POP long polls that wait on one queue, or on a whole topic.",
     )
     .reloadable(),
-    Key::new("maxPopPollingSize", int(0, i64::MAX), "100000", "Pops that may wait in all.").reloadable(),
+    Key::new("maxPopPollingSize", int(0, i64::MAX), "100000", "Maximum total number of waiting POP long polls.")
+        .reloadable(),
     Key::new(
         "initPopOffsetByCheckMsgInMem",
         Kind::Bool,
         "true",
-        "A new group pops a queue from its first message as long as that is recent.",
+        "A new group starts popping at the first message of a queue if that message is still recent.",
     )
     .reloadable(),
     Key::new(
         "enablePopMessageThreshold",
         Kind::Bool,
         "false",
-        "Give a group no more of a queue while over popInflightMessageThreshold of its messages are not acknowledged.",
+        "Stop delivering from a queue to a group that has more than popInflightMessageThreshold unacknowledged \
+         messages in it.",
     )
     .reloadable(),
     Key::new("popInflightMessageThreshold", int(0, i64::MAX), "10000", "See enablePopMessageThreshold.").reloadable(),
@@ -53,7 +57,7 @@ pub(super) const KEYS: &[Key] = &[
         "enableRetryTopicV2",
         Kind::Bool,
         "false",
-        "Popped messages come again through %RETRY%group+topic instead of %RETRY%group_topic.",
+        "Redeliver popped messages through %RETRY%group+topic instead of %RETRY%group_topic.",
     )
     .reloadable(),
     Key::new(
@@ -67,20 +71,35 @@ pub(super) const KEYS: &[Key] = &[
         "useSeparateRetryQueue",
         Kind::Bool,
         "false",
-        "Such a retry topic has a queue for each one of its topic, so that messages keep their priority.",
+        "Give a POP retry topic one queue for each queue of the original topic, so that messages keep their priority.",
     )
     .reloadable(),
     Key::new(
         "popResponseReturnActualRetryTopic",
         Kind::Bool,
         "false",
-        "Give messages that come again out under the name of their retry topic.",
+        "Return redelivered messages under the name of their retry topic.",
     )
     .reloadable(),
-    Key::new("popFromRetryProbability", int(0, 100), "20", "Percent of pops that begin with messages that come again.")
-        .reloadable(),
-    Key::new("popFromRetryProbabilityForPriority", int(0, 100), "0", "The same for topics of message.type PRIORITY.")
-        .reloadable(),
-    Key::new("priorityOrderAsc", Kind::Bool, "true", "In such topics a greater number is a higher priority.")
-        .reloadable(),
+    Key::new(
+        "popFromRetryProbability",
+        int(0, 100),
+        "20",
+        "Percentage of POP requests that read the retry topic first.",
+    )
+    .reloadable(),
+    Key::new(
+        "popFromRetryProbabilityForPriority",
+        int(0, 100),
+        "0",
+        "Percentage of POP requests that read the retry topic first, for topics with message.type PRIORITY.",
+    )
+    .reloadable(),
+    Key::new(
+        "priorityOrderAsc",
+        Kind::Bool,
+        "true",
+        "In topics with message.type PRIORITY, a greater number means a higher priority.",
+    )
+    .reloadable(),
 ];

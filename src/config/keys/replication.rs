@@ -1,4 +1,4 @@
-//! Keys of copies on other brokers (Java: `MessageStoreConfig`, `BrokerConfig`).
+//! Keys for replication (Java: `MessageStoreConfig`, `BrokerConfig`).
 
 use super::{Key, Kind, bytes, int, millis};
 
@@ -7,68 +7,82 @@ const MIB: i64 = 1 << 20;
 const HOUR: i64 = 3_600_000;
 
 pub(super) const KEYS: &[Key] = &[
-    Key::new("totalReplicas", int(1, 1000), "1", "Copies of each message, the master's counted."),
+    Key::new("totalReplicas", int(1, 1000), "1", "Number of replicas in the broker group, including the master."),
     Key::new(
         "inSyncReplicas",
         int(1, 1000),
         "1",
-        "Copies that SYNC_MASTER waits for, its own counted, at most totalReplicas; 1 waits for no slave.",
+        "Number of replicas that a SYNC_MASTER waits for, including itself; at most totalReplicas. With 1 it waits \
+         for no slave.",
     ),
     Key::new(
         "minInSyncReplicas",
         int(1, 1000),
         "1",
-        "Copies below which enableAutoInSyncReplicas does not go, at most inSyncReplicas. Under a Controller: the smallest SyncStateSet that takes messages.",
+        "Lower bound for enableAutoInSyncReplicas; at most inSyncReplicas. In Controller mode, the minimum \
+         SyncStateSet size at which the master accepts messages.",
     ),
     Key::new(
         "enableAutoInSyncReplicas",
         Kind::Bool,
         "false",
-        "With enableSlaveActingMaster, wait for fewer copies when fewer slaves keep up, but not below minInSyncReplicas.",
+        "With enableSlaveActingMaster, wait for fewer replicas when fewer slaves are in sync, but never for fewer \
+         than minInSyncReplicas.",
     ),
     Key::new(
         "slaveTimeout",
         millis(1, HOUR),
         "3000",
-        "How long SYNC_MASTER waits for its slaves before it answers FLUSH_SLAVE_TIMEOUT.",
+        "How long a SYNC_MASTER waits for its slaves before it responds with FLUSH_SLAVE_TIMEOUT.",
     ),
     Key::new(
         "haMasterAddress",
         Kind::Address,
         "",
-        "Where a slave finds haListenPort of its master; without it the NameServers tell.",
+        "Replication address (host and haListenPort) of this slave's master. If empty, the slave gets it from the \
+         NameServers.",
     ),
     Key::new(
         "haSendHeartbeatInterval",
         millis(10, HOUR),
         "5000",
-        "How long a connection between master and slave may be silent before a heartbeat is sent.",
+        "Idle time on a replication connection after which a heartbeat is sent.",
     ),
     Key::new(
         "haHousekeepingInterval",
         millis(10, HOUR),
         "20000",
-        "How long a connection between master and slave may be silent before it is closed.",
+        "Idle time after which a replication connection is closed.",
     ),
-    Key::new("haTransferBatchSize", bytes(KIB, 16 * MIB), "32KiB", "Most bytes of the log in one frame to a slave."),
+    Key::new(
+        "haTransferBatchSize",
+        bytes(KIB, 16 * MIB),
+        "32KiB",
+        "Maximum number of commit log bytes in one frame sent to a slave.",
+    ),
     Key::new(
         "haMaxGapNotInSync",
         bytes(0, 1 << 40),
         "256MiB",
-        "A slave that is further behind does not count as one that keeps up.",
+        "A slave that lags by more bytes than this does not count as in sync.",
     ),
-    Key::new("haFlowControlEnable", Kind::Bool, "false", "Limit what one slave is sent to maxHaTransferByteInSecond."),
+    Key::new(
+        "haFlowControlEnable",
+        Kind::Bool,
+        "false",
+        "Limit the replication rate to each slave to maxHaTransferByteInSecond.",
+    ),
     Key::new(
         "maxHaTransferByteInSecond",
         bytes(KIB, 1 << 40),
         "100MiB",
-        "Most bytes one slave is sent in a second, with haFlowControlEnable.",
+        "With haFlowControlEnable, the maximum number of bytes per second sent to one slave.",
     ),
     Key::new(
         "offsetCheckInSlave",
         Kind::Bool,
         "false",
-        "Let a slave move a consumer whose offset it does not have; without it only the master does.",
+        "Let a slave correct a consumer offset that is outside its queue's range. Otherwise only the master does.",
     )
     .reloadable(),
 ];

@@ -15,7 +15,7 @@ pub(super) const KEYS: &[Key] = &[
         "storePathRootDir",
         Kind::Path,
         "$HOME/store",
-        "Directory of everything the broker keeps; no two brokers may share it.",
+        "Root directory of the broker's store. No two brokers may share it.",
     ),
     Key::computed("storePathCommitLog", Kind::Path, "commitlog under storePathRootDir", "Directory of the commit log."),
     Key::new(
@@ -28,54 +28,61 @@ pub(super) const KEYS: &[Key] = &[
         "mappedFileSizeConsumeQueue",
         bytes(20, I32_MAX),
         "6000000",
-        "Size of one file of a consume queue, 20 bytes a message; it cannot be changed once there are files.",
+        "Size of one consume queue file, at 20 bytes per message. It cannot be changed once files exist.",
     ),
     Key::new(
         "flushDiskType",
         Kind::Words(&["ASYNC_FLUSH", "SYNC_FLUSH"]),
         "ASYNC_FLUSH",
-        "Whether a producer is answered before or after its message is on disk.",
+        "Whether a send is acknowledged before (ASYNC_FLUSH) or after (SYNC_FLUSH) its message is fsynced to disk.",
     ),
     Key::new(
         "flushIntervalCommitLog",
         millis(1, HOUR),
         "500",
-        "With ASYNC_FLUSH, how often the commit log is synced; sooner when 8 MiB wait.",
+        "With ASYNC_FLUSH, the interval between fsyncs of the commit log. A flush starts sooner when 8 MiB are \
+         pending.",
     ),
     Key::new(
         "flushCommitLogLeastPages",
         int(0, I32_MAX),
         "4",
-        "With ASYNC_FLUSH, fewer new pages of 4 KiB are left for the thorough flush.",
+        "With ASYNC_FLUSH, the minimum number of dirty 4 KiB pages for a periodic flush. Less data waits for \
+         flushCommitLogThoroughInterval.",
     )
     .reloadable(),
     Key::new(
         "flushCommitLogThoroughInterval",
         millis(1, DAY),
         "10000",
-        "With ASYNC_FLUSH, how often everything written to the commit log is synced.",
+        "With ASYNC_FLUSH, how often the commit log is fsynced regardless of how little data is pending.",
     )
     .reloadable(),
     Key::idle(
         "flushIntervalConsumeQueue",
         millis(1, HOUR),
         "1000",
-        "Not needed: consume queues are synced together, at the latest after flushConsumeQueueThoroughInterval, and what they lack after \
-         a crash is read from the log.",
+        "Not needed: consume queues are fsynced together, at least every flushConsumeQueueThoroughInterval, and \
+         entries lost in a crash are rebuilt from the commit log.",
     ),
-    Key::idle("flushConsumeQueueLeastPages", int(0, I32_MAX), "2", "Not needed, as flushIntervalConsumeQueue."),
+    Key::idle(
+        "flushConsumeQueueLeastPages",
+        int(0, I32_MAX),
+        "2",
+        "Not needed, for the same reason as flushIntervalConsumeQueue.",
+    ),
     Key::new(
         "flushConsumeQueueThoroughInterval",
         millis(1, DAY),
         "60000",
-        "How often everything written to the consume queues is synced.",
+        "How often all pending consume queue data is fsynced.",
     )
     .reloadable(),
     Key::new(
         "syncFlushTimeout",
         millis(1, HOUR),
         "5000",
-        "With SYNC_FLUSH, how long a producer waits for the sync before it is told FLUSH_DISK_TIMEOUT.",
+        "With SYNC_FLUSH, how long a send waits for the fsync before the broker responds with FLUSH_DISK_TIMEOUT.",
     )
     .reloadable(),
     Key::new("deleteWhen", Kind::HoursOfDay, "04", "Hours of the local day in which expired files are deleted.")
@@ -87,25 +94,26 @@ pub(super) const KEYS: &[Key] = &[
         "Files expire this long after their last message.",
     )
     .reloadable(),
-    Key::new("deleteFileBatchMax", int(1, 1000), "10", "Most files deleted in one round.").reloadable(),
+    Key::new("deleteFileBatchMax", int(1, 1000), "10", "Maximum number of files deleted in one cleanup round.")
+        .reloadable(),
     Key::idle(
         "deleteCommitLogFilesInterval",
         millis(0, HOUR),
         "100",
-        "Not needed: files are deleted beside the work of the broker, which does not wait for that.",
+        "Not needed: files are deleted in the background, without blocking the broker.",
     ),
-    Key::new("cleanResourceInterval", millis(100, DAY), "10000", "How often files to delete are looked for."),
+    Key::new("cleanResourceInterval", millis(100, DAY), "10000", "Interval between checks for files to delete."),
     Key::idle(
         "destroyMapedFileIntervalForcibly",
         millis(0, DAY),
         "120000",
-        "Not needed: whoever reads a file that is deleted reads on, and nothing waits for that.",
+        "Not needed: a read in progress continues after its file is deleted, and deletion does not wait for it.",
     ),
     Key::new(
         "diskMaxUsedSpaceRatio",
         int(10, 95),
         "75",
-        "Percent of the disk in use above which expired files are deleted at any hour.",
+        "Disk usage in percent above which expired files are deleted at any hour.",
     )
     .clamped()
     .reloadable(),
@@ -113,18 +121,13 @@ pub(super) const KEYS: &[Key] = &[
         "diskSpaceCleanForciblyRatio",
         int(30, 85),
         "85",
-        "Percent of the disk in use above which files are deleted before they expire.",
+        "Disk usage in percent above which files are deleted before they expire.",
     )
     .clamped()
     .reloadable(),
-    Key::new(
-        "diskSpaceWarningLevelRatio",
-        int(35, 90),
-        "90",
-        "Percent of the disk in use above which writes are refused.",
-    )
-    .clamped()
-    .reloadable(),
+    Key::new("diskSpaceWarningLevelRatio", int(35, 90), "90", "Disk usage in percent above which writes are rejected.")
+        .clamped()
+        .reloadable(),
     Key::new(
         "cleanFileForciblyEnable",
         Kind::Bool,
@@ -132,21 +135,28 @@ pub(super) const KEYS: &[Key] = &[
         "Whether files may be deleted before they expire when the disk is full.",
     )
     .reloadable(),
-    Key::new("maxMessageSize", bytes(KIB, 16 * MIB), "4MiB", "Largest body of a message; a request is at most 16MiB.")
-        .clamped()
-        .reloadable(),
+    Key::new(
+        "maxMessageSize",
+        bytes(KIB, 16 * MIB),
+        "4MiB",
+        "Maximum size of a message body. A whole request is limited to 16MiB.",
+    )
+    .clamped()
+    .reloadable(),
     Key::new(
         "enableLmq",
         Kind::Bool,
         "false",
-        "Keep consumer offsets in lmqConsumerOffset.json, as Java does with light message queues. Lite topics work without it.",
+        "Keep consumer offsets in lmqConsumerOffset.json, as Java does with light message queues. Lite topics work \
+         without it.",
     ),
-    Key::new("messageIndexEnable", Kind::Bool, "true", "Keep the index by message key."),
+    Key::new("messageIndexEnable", Kind::Bool, "true", "Maintain the index for queries by message key."),
     Key::idle(
         "messageIndexSafe",
         Kind::Bool,
         "false",
-        "Not needed: after a crash the index is always cut back to what is certain and completed from the log.",
+        "Not needed: after a crash the index is always truncated to its known-good part and rebuilt from the commit \
+         log.",
     ),
     Key::new(
         "maxHashSlotNum",
@@ -160,48 +170,49 @@ pub(super) const KEYS: &[Key] = &[
         "20000000",
         "Entries of one index file; it cannot be changed once there are files.",
     ),
-    Key::new("maxMsgsNumBatch", int(1, 10_000), "64", "Most messages that one query by key returns.").reloadable(),
+    Key::new("maxMsgsNumBatch", int(1, 10_000), "64", "Maximum number of messages that one query by key returns.")
+        .reloadable(),
     Key::new("checkCRCOnRecover", Kind::Bool, "true", "Check the CRC of message bodies when the store is recovered."),
     Key::new(
         "maxTransferBytesOnMessageInMemory",
         bytes(KIB, 256 * MIB),
         "256KiB",
-        "Most bytes of one pull from the recent part of the log.",
+        "Maximum number of bytes in one pull from the recent part of the commit log.",
     )
     .reloadable(),
     Key::new(
         "maxTransferCountOnMessageInMemory",
         int(1, 100_000),
         "32",
-        "Most messages of one pull from the recent part of the log.",
+        "Maximum number of messages in one pull from the recent part of the commit log.",
     )
     .reloadable(),
     Key::new(
         "maxTransferBytesOnMessageInDisk",
         bytes(KIB, 256 * MIB),
         "64KiB",
-        "Most bytes of one pull from the old part of the log.",
+        "Maximum number of bytes in one pull from the older part of the commit log.",
     )
     .reloadable(),
     Key::new(
         "maxTransferCountOnMessageInDisk",
         int(1, 100_000),
         "8",
-        "Most messages of one pull from the old part of the log.",
+        "Maximum number of messages in one pull from the older part of the commit log.",
     )
     .reloadable(),
     Key::new(
         "accessMessageInMemoryMaxRatio",
         int(0, 100),
         "40",
-        "Percent of the machine's memory that the recent part of the log may have.",
+        "Size of the part of the commit log that counts as recent (in memory), as a percentage of physical memory.",
     )
     .reloadable(),
     Key::new(
         "osPageCacheBusyTimeOutMills",
         millis(1, HOUR),
         "1000",
-        "While one write to the log has taken this long, new sends are answered busy.",
+        "While a commit log write has been in progress for this long, new sends get a busy response.",
     )
     .reloadable(),
     Key::new("messageDelayLevel", Kind::Delays, DELAY_LEVELS, "The delay levels, level 1 first."),
@@ -209,6 +220,6 @@ pub(super) const KEYS: &[Key] = &[
         "flushDelayOffsetInterval",
         millis(100, HOUR),
         "10000",
-        "How often the positions of the delay levels are saved.",
+        "How often the delivery offsets of the delay levels are saved.",
     ),
 ];

@@ -4,25 +4,26 @@ use super::{I32_MAX, Key, Kind, bytes, int, millis};
 use crate::config::units::TimeUnit;
 
 pub(super) const KEYS: &[Key] = &[
-    Key::new("timerWheelEnable", Kind::Bool, "true", "Take messages with a time of delivery, and deliver them then."),
+    Key::new("timerWheelEnable", Kind::Bool, "true", "Accept timer messages and deliver them at their delivery time."),
     Key::new(
         "timerPrecisionMs",
         millis(1, 3_600_000),
         "1000",
-        "Length of a slot of the timer wheel; change it only while no timer waits, and on all brokers of the name.",
+        "Duration of one timer wheel slot. Change it only while no timer messages are pending, and on all brokers \
+         of the group.",
     ),
     Key::new(
         "timerMaxDelaySec",
         Kind::Time { unit: TimeUnit::Seconds, min: 0, max: I32_MAX },
         "259200",
-        "A time of delivery that is further away is refused.",
+        "Maximum delay of a timer message. Messages with a later delivery time are rejected.",
     )
     .reloadable(),
     Key::new(
         "timerCongestNumEachSlot",
         int(0, I32_MAX),
         "2147483647",
-        "Timers for a slot in which more than so many wait are refused.",
+        "A timer message is rejected if its slot already holds more than this many messages.",
     ),
     Key::new("timerFlushIntervalMs", millis(1, 3_600_000), "1000", "How often the timer log is saved.").clamped(),
     Key::new(
@@ -31,12 +32,12 @@ pub(super) const KEYS: &[Key] = &[
         "100MiB",
         "Size of one file of the timer log, 52 bytes a timer.",
     ),
-    Key::new("recallMessageEnable", Kind::Bool, "false", "Let producers take timer messages back.").reloadable(),
+    Key::new("recallMessageEnable", Kind::Bool, "false", "Let producers recall timer messages.").reloadable(),
     Key::new(
         "allowRecallWhenBrokerNotWriteable",
         Kind::Bool,
         "true",
-        "Let them do so also while brokerPermission has no write bit.",
+        "Allow recalls even while brokerPermission does not permit writes.",
     )
     .reloadable(),
     Key::new(

@@ -16,14 +16,15 @@ pub(super) const KEYS: &[Key] = &[
         "transactionCheckInterval",
         millis(1, YEAR),
         "30000",
-        "How often producer groups are asked about open transactions.",
+        "Interval between check-backs for open transactions.",
     )
     .reloadable(),
     Key::new(
         "transactionCheckMax",
         int(0, i32::MAX as i64),
         "15",
-        "Checks after which a transaction is given up and moved to TRANS_CHECK_MAX_TIME_TOPIC.",
+        "Number of check-backs after which a transaction is abandoned and its message is moved to \
+         TRANS_CHECK_MAX_TIME_TOPIC.",
     )
     .reloadable(),
 ];

@@ -1,4 +1,5 @@
-//! Switches of what Java has and this program leaves out. A file that has them on still starts, and is told what happens instead.
+//! Switches for Java features that mqcontainer does not support. A configuration that enables one still starts, with a
+//! warning that describes what happens instead.
 
 use super::{Key, Kind};
 
@@ -23,6 +24,6 @@ pub(super) const KEYS: &[Key] = &[
     ),
     unsupported_switch(
         "popConsumerKVServiceEnable",
-        "RocksDB engines are not supported: popped messages are noted in the log.",
+        "RocksDB engines are not supported: POP state is recorded in the commit log.",
     ),
 ];

@@ -1,4 +1,4 @@
-//! Properties files as people publish and save them: Java takes them all.
+//! Tests with properties files as users publish and save them, all of which Java accepts.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use crate::config::{BUILT_IN, Config, summary};
 
 const BROKER: &str = "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
 
-/// What the user sees of a file named by itself: errors or warnings, or else the summary.
+/// Loads `content` as the main file and compares the output: the errors or warnings, or the summary if there are none.
 fn check(content: &[u8], expected: &[&str]) {
     let host_env =
         fake_host(&[("broker-b.conf", BROKER), ("broker-c.conf", "brokerName=c\n")], &[("HOME", "/home/mq")]);
@@ -29,7 +29,7 @@ const EXPECTED_SUMMARY: [&str; 4] = [
 #[test]
 fn the_file_kind_is_detected_from_its_keys() {
     check(BROKER.as_bytes(), &EXPECTED_SUMMARY);
-    // Java's port of a broker in no container.
+    // Java's default port for a standalone broker.
     let standalone_row = EXPECTED_SUMMARY[3].replace("20911  20909  20912", "10911  10909  10912");
     check(
         BROKER.replace("listenPort=20911\n", "").as_bytes(),
@@ -53,12 +53,13 @@ fn the_file_kind_is_detected_from_its_keys() {
         ("of a container, which names its brokers in brokerConfigPaths", "of a broker, which has brokerName");
     check(b"brokerConfigPaths=\n", &["x.conf: nothing to run: name the file of a broker in brokerConfigPaths"]);
     let all = format!(
-        "x.conf: its keys do not say what it configures; it could be the file {container}, or {broker}, or of a NameServer, which has kvConfigPath, or of a Controller, which has controllerDLegerPeers"
+        "x.conf: its keys do not say what it configures; it could be the file {container}, or {broker}, or of a \
+         NameServer, which has kvConfigPath, or of a Controller, which has controllerDLegerPeers"
     );
     check(b"listenPort=9876\n", &[all.as_str()]);
     let two = format!("x.conf: its keys do not say what it configures; it could be the file {container}, or {broker}");
     check(b"brokerName=a\nbrokerConfigPaths=broker-b.conf\n", &[two.as_str()]);
-    // Whatever it is called.
+    // TOML is detected regardless of the file name.
     let toml = "[namesrv]\nlistenPort = 9000\n";
     check(
         toml.as_bytes(),
@@ -90,25 +91,22 @@ fn input_that_java_tolerates_is_accepted_with_a_warning() {
     );
     check(
         with("tlsEnable=true").as_bytes(),
-        &[
-            "warning: x.conf:5: tlsEnable: Java ignores this key too; only the Proxy's ports take TLS here, see tls.mode",
-        ],
+        &["warning: x.conf:5: tlsEnable: Java ignores this key too; only the Proxy's ports take TLS here, see \
+             tls.mode"],
     );
-    let clamped = "the value is out of bounds and means the nearest one within, as in Java";
+    let clamped = "the value is out of range and is clamped to the nearest bound, as in Java";
     for key in ["diskMaxUsedSpaceRatio=99", "registerNameServerPeriod=5000", "maxMessageSize=52428800"] {
         let name = key.split('=').next().unwrap_or_default();
         check(with(key).as_bytes(), &[format!("warning: x.conf:5: {name}: {clamped}").as_str()]);
     }
     check(
         with("storePathRootDir=D:\\rocketmq\\store").as_bytes(),
-        &["warning: x.conf:5: storePathRootDir: the backslash is no part of the value, write \\\\ or /"],
+        &["warning: x.conf:5: storePathRootDir: the backslash is dropped from the value; write \\\\ or /"],
     );
     check(
         with("deleteCommitLogFilesInterval=100\ndestroyMapedFileIntervalForcibly=1000").as_bytes(),
-        &[
-            "warning: x.conf:6: destroyMapedFileIntervalForcibly: Not needed: whoever reads a file that is deleted reads on, and \
-           nothing waits for that.",
-        ],
+        &["warning: x.conf:6: destroyMapedFileIntervalForcibly: Not needed: a read in progress continues after \
+             its file is deleted, and deletion does not wait for it."],
     );
 }
 
@@ -124,12 +122,12 @@ fn a_host_name_is_advertised_unresolved() {
 fn brokers_without_a_name_server_cause_a_warning() {
     let check = |vars: &[(&str, &str)], expected: &[&str]| {
         let loaded = Config::load(Path::new("x.conf"), BROKER.as_bytes(), &fake_host(&[], vars));
-        let (config, mut warnings) = loaded.expect("right");
+        let (config, mut warnings) = loaded.expect("a valid configuration");
         config.warn_unregistered(&mut warnings);
         assert_eq!(diagnostic_lines(Ok((config, warnings))), expected);
     };
-    let warning = "warning: x.conf:1: namesrvAddr: nobody names a NameServer, nor does NAMESRV_ADDR of the environment: clients do not \
-                   find the brokers";
+    let warning = "warning: x.conf:1: namesrvAddr: no NameServer is set here or in the NAMESRV_ADDR environment variable, so \
+         clients cannot find the brokers";
     check(&[], &[warning]);
     check(&[("NAMESRV_ADDR", "n:9876")], &[]);
 }
@@ -141,20 +139,21 @@ fn broker_files_supply_namesrv_addr_when_the_container_has_none() {
         let loaded = load(text, &fake_host(&files, vars));
         loaded.map(|(config, warnings)| (config.container.namesrv_addrs.join(" "), warnings.0.len()))
     };
-    let both = "[defaults]\nstorePathRootDir = \"/d/${brokerName}\"\n[[broker]]\ninclude = \"b.conf\"\n[[broker]]\ninclude = \"c.conf\"\n";
+    let both = "[defaults]\nstorePathRootDir = \"/d/${brokerName}\"\n[[broker]]\ninclude = \"b.conf\"\n[[broker]]\ninclude \
+         = \"c.conf\"\n";
     let b = "brokerName=b\nnamesrvAddr=n:1;m:1\n";
     let c = "brokerName=c\nlistenPort=7000\n";
     let expect_ok = |addrs: &str, warnings| Ok((addrs.to_owned(), warnings));
     assert_eq!(
         with(both, [b, c], &[("NAMESRV_ADDR", "e:1")]),
         expect_ok("n:1 m:1", 0),
-        "a file is nearer than the environment"
+        "a broker's file takes precedence over the environment"
     );
     assert_eq!(with(&format!("[namesrv]\n{both}"), [b, c], &[]), expect_ok("127.0.0.1:9876", 1));
     assert_eq!(with(&format!("[container]\nnamesrvAddr = \"x:1\"\n{both}"), [b, c], &[]), expect_ok("x:1", 1));
     let other = with(both, [b, &format!("{c}namesrvAddr=o:1\n")], &[]).map_err(|errors| errors.to_string());
-    let expected = "c.conf:3: namesrvAddr of c-0 is another one than that of b-0: the brokers of one process register at the same \
-                    NameServers, name them in [container]";
+    let expected = "c.conf:3: namesrvAddr of c-0 differs from that of b-0: all brokers of a process use the same NameServers, \
+         so set them in [container]";
     assert_eq!(other, Err(expected.to_owned()));
 }
 
@@ -162,14 +161,14 @@ fn broker_files_supply_namesrv_addr_when_the_container_has_none() {
 fn a_stock_file_keeps_java_defaults_under_the_built_in_configuration() {
     let text = format!("{BUILT_IN}\n[[broker]]\ninclude = \"stock.conf\"\n");
     let host_env = fake_host(&[("stock.conf", "brokerName=stock\nlistenPort=30911\n")], &[("HOME", "/home/mq")]);
-    let (config, _) = load(&text, &host_env).expect("right");
-    let stock = config.brokers.last().expect("five and one");
+    let (config, _) = load(&text, &host_env).expect("a valid configuration");
+    let stock = config.brokers.last().expect("the included broker follows the five built-in ones");
     assert_eq!(
         (stock.store.root.to_str(), stock.client_endpoint().as_str()),
         (Some("/home/mq/store"), "10.0.0.7:30911")
     );
-    // So it is when it is added to a running container, which says that nobody elsewhere reaches it.
-    let (added, warnings) = config.broker_from_conf(Path::new("stock.conf"), &host_env).expect("right");
+    // The same holds when the broker is added to a running container, which warns that remote clients cannot reach it.
+    let (added, warnings) = config.broker_from_conf(Path::new("stock.conf"), &host_env).expect("a valid configuration");
     assert_eq!((&added.store.root, added.addresses), (&stock.store.root, stock.addresses));
     assert_eq!(warnings.0.iter().map(|warning| warning.key.as_str()).collect::<Vec<_>>(), ["brokerIP1"]);
 }

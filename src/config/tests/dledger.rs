@@ -1,4 +1,4 @@
-//! Members of DLedger groups.
+//! Tests of DLedger configuration.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{diagnostic_lines, fake_host, load};
 use crate::config::{Broker, Config, Dledger, Peer, Ports, Role, summary};
 
-/// The file that comes with Java, with what a real one has besides.
+/// Java's stock DLedger file, with additions that are typical of real deployments.
 const STOCK: &str = "\
 brokerClusterName = RaftCluster
 brokerName=RaftNode00
@@ -20,7 +20,7 @@ dLegerPeers=n0-127.0.0.1:40911;n1-my-host:40912;n2-[::1]:40913
 dLegerSelfId=n0
 ";
 
-/// Two members of one process.
+/// Two DLedger members in one process.
 const TWO_MEMBERS: &str = "\
 [defaults]
 brokerName = \"g\"
@@ -42,7 +42,7 @@ fn config(text: &str) -> Config {
     }
 }
 
-/// What the user sees of the one broker that has these lines besides a name.
+/// Loads one DLedger broker with `broker_keys` and compares the errors or warnings.
 fn check(broker_keys: &str, expected: &[&str]) {
     let text = format!("[[broker]]\nbrokerName = \"g\"\nenableDLegerCommitLog = true\n{broker_keys}");
     assert_eq!(diagnostic_lines(load(&text, &fake_host(&[], &[]))), expected, "{text}");
@@ -124,7 +124,7 @@ fn peers_and_member_ids_are_validated() {
     check("", &["container.toml:1: dLegerPeers has 0 members: a DLedger group has 1 to 15"]);
     check(
         "dLegerPeers = \"n0-h:1\"",
-        &["container.toml:1: enableDLegerCommitLog without dLegerSelfId: which of dLegerPeers is this?"],
+        &["container.toml:1: enableDLegerCommitLog without dLegerSelfId: set it to this broker's id in dLegerPeers"],
     );
     check(
         "dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n1\"",
@@ -148,7 +148,8 @@ fn peers_and_member_ids_are_validated() {
         ],
     );
     check(
-        "dLegerPeers = \"n0-h:1;n1-h:2\"\ndLegerSelfId = \"n0\"\npreferredLeaderId = \"n2;n1\"\nraft.learners = \"n1;n3\"",
+        "dLegerPeers = \"n0-h:1;n1-h:2\"\ndLegerSelfId = \"n0\"\npreferredLeaderId = \"n2;n1\"\nraft.learners = \
+         \"n1;n3\"",
         &[
             "container.toml:6: preferredLeaderId = n2 is not among dLegerPeers",
             "container.toml:6: preferredLeaderId = n1 is one of raft.learners: it never leads",
@@ -157,18 +158,21 @@ fn peers_and_member_ids_are_validated() {
     );
     check(
         "dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nraft.learners = \"n0\"",
-        &["container.toml:6: raft.learners has all of dLegerPeers: nobody can lead"],
+        &["container.toml:6: raft.learners lists all of dLegerPeers, so no member can become leader"],
     );
 }
 
 #[test]
 fn role_keys_are_ignored_and_conflicting_settings_rejected() {
     check(
-        "dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nbrokerRole = \"SLAVE\"\nbrokerId = 3\nhaListenPort = 9\ndLegerGroup = \"x\"",
+        "dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nbrokerRole = \"SLAVE\"\nbrokerId = 3\nhaListenPort = \
+         9\ndLegerGroup = \"x\"",
         &[
             "warning: container.toml:6: brokerRole: ignored with enableDLegerCommitLog: the group elects its leader",
-            "warning: container.toml:7: brokerId: ignored with enableDLegerCommitLog: the number of dLegerSelfId counts",
-            "warning: container.toml:8: haListenPort: ignored with enableDLegerCommitLog: the port in dLegerPeers counts",
+            "warning: container.toml:7: brokerId: ignored with enableDLegerCommitLog: the number of dLegerSelfId \
+             counts",
+            "warning: container.toml:8: haListenPort: ignored with enableDLegerCommitLog: the port in dLegerPeers \
+             counts",
             "warning: container.toml:9: dLegerGroup: differs from brokerName, by which clients know the group",
         ],
     );
@@ -178,14 +182,13 @@ fn role_keys_are_ignored_and_conflicting_settings_rejected() {
     );
     check(
         "dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nraft.heartbeat_millis = 600",
-        &[
-            "container.toml:1: raft.election_timeout_millis begins below two heartbeats of 600 ms: one lost letter would end a leader",
-        ],
+        &["container.toml:1: raft.election_timeout_millis starts below two heartbeat intervals of 600 ms: one \
+             lost heartbeat would trigger an election"],
     );
     for invalid in ["[2000, 1000]", "1000", "[1, 2]", "\"1000\""] {
         let message = format!(
-            "container.toml:6: raft.election_timeout_millis = {invalid}: expected two times in ms, the shorter first, 50ms to \
-             600000ms, as a list or one text separated by ;"
+            "container.toml:6: raft.election_timeout_millis = {invalid}: expected two times in ms, the shorter \
+             first, 50ms to 600000ms, as a list or one text separated by ;"
         );
         let message = message.replace("[2000, 1000]", "[\"2000\", \"1000\"]").replace("[1, 2]", "[\"1\", \"2\"]");
         check(
@@ -202,7 +205,7 @@ fn broker_names_and_dledger_groups_map_one_to_one() {
     check(TWO_MEMBERS, &[]);
     check(
         &TWO_MEMBERS.replace("dLegerSelfId = \"n1\"", "dLegerSelfId = \"n1\"\nbrokerName = \"x\"\ndLegerGroup = \"g\""),
-        &["container.toml:12: dLegerGroup = g is that of brokerName = g too"],
+        &["container.toml:12: dLegerGroup = g is already used by brokerName = g"],
     );
     check(
         &TWO_MEMBERS
@@ -211,9 +214,8 @@ fn broker_names_and_dledger_groups_map_one_to_one() {
     );
     check(
         &TWO_MEMBERS.replace("n1-h:2", "n1-h:10911"),
-        &[
-            "container.toml:4: port 10911 is the port in dLegerPeers of g-1 and already listenPort of g-0 at container.toml:8",
-        ],
+        &["container.toml:4: port 10911 is the port in dLegerPeers of g-1 and already listenPort of g-0 at \
+             container.toml:8"],
     );
 }
 
@@ -222,9 +224,10 @@ fn an_added_member_is_checked_for_port_collisions() {
     let text = "[[broker]]\nbrokerName = \"a\"\nlistenPort = 40910";
     let host_env = fake_host(&[("n0.conf", STOCK)], &[]);
     let config = config(text);
-    let (new, _) = config.broker_from_conf(Path::new("n0.conf"), &host_env).expect("right");
+    let (new, _) = config.broker_from_conf(Path::new("n0.conf"), &host_env).expect("a valid configuration");
     let clashes = config.check_neighbours(&config.brokers, &new).expect_err("a clash");
-    let expected = "n0.conf:8: port 40911 is the port in dLegerPeers of RaftNode00-0 and already haListenPort of a-0 at container.toml:3";
+    let expected = "n0.conf:8: port 40911 is the port in dLegerPeers of RaftNode00-0 and already haListenPort of a-0 at \
+         container.toml:3";
     assert_eq!(clashes.to_string(), expected);
 }
 

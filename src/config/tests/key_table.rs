@@ -1,4 +1,4 @@
-//! The table of keys, `container.toml` and docs/reference/configuration.md say the same.
+//! Tests that the key table, `container.toml` and docs/reference/configuration.md agree.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ fn the_reference_docs_match_the_key_table() {
         &document(),
         "--keys > docs/reference/configuration.md",
     );
-    assert!(document().contains("stand in tables below: `grpc`, `limits`, `log`, `raft`, `tls`, `topics`."));
+    assert!(document().contains("sub-tables: `grpc`, `limits`, `log`, `raft`, `tls`, `topics`."));
     check(
         include_str!("../../../docs/reference/ignored-keys.md"),
         &ignored_keys(),
@@ -49,7 +49,7 @@ fn every_key_is_unique_and_has_a_valid_default() {
     }
 }
 
-/// Every bound of every key fits the type it is read into, every value of every key is accepted by whoever reads it.
+/// The bounds of every key fit the type that it is read into, and the option constructors accept every valid value.
 #[test]
 fn every_key_is_readable_at_its_bounds() {
     for section in Section::ALL {
@@ -69,7 +69,7 @@ fn every_key_is_readable_at_its_bounds() {
     }
 }
 
-/// The value itself is taken; rules between keys may still object to it.
+/// Asserts that the value itself was accepted. Rules between keys may still reject it.
 fn assert_only_cross_key_errors(errors: &Errors, key: &Key) {
     let text = errors.to_string();
     assert!(!text.contains("expected") && !text.contains("unknown"), "{}: {text}", key.name);

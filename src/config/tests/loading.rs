@@ -1,4 +1,4 @@
-//! `container.toml` and the files it names.
+//! Tests of loading `container.toml` and the files that it refers to.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{diagnostic_lines, fake_host, load};
 use crate::config::{BUILT_IN, Broker, Config, FlushDiskType, Ports, Replication, Role, summary};
 
-/// In the style of the files that come with Java, with what users add to them.
+/// A file in the style of Java's stock files, with typical user additions.
 const STOCK: &str = "\
 # A broker of the default cluster
 brokerClusterName = DefaultCluster
@@ -24,7 +24,7 @@ namesrvAddr=10.0.0.1:9876;10.0.0.2:9876
 sendMessageThreadPoolNums=16
 ";
 
-/// Reads `text` beside `broker-b.conf` and compares what the user sees.
+/// Loads `text` with `broker-b.conf` available and compares the errors or warnings.
 fn check(text: &str, expected: &[&str]) {
     let host_env = fake_host(&[("broker-b.conf", STOCK)], &[("HOME", "/home/mq")]);
     assert_eq!(diagnostic_lines(load(text, &host_env)), expected, "{text}");
@@ -187,7 +187,8 @@ fn bad_values_name_what_is_expected() {
          deleteWhen = \"24\"\nmappedFileSizeCommitLog = \"3GiB\"\nfileReservedTime = \"90m\"\nautoCreateTopicEnable = \"yes\"\n\
          messageDelayLevel = \"1s 2x\"\ntraceOn = 1.5\n",
         &[
-            "container.toml:2: brokerName = \"a b\": expected name of letters, digits and _-.|%, at most 127 characters",
+            "container.toml:2: brokerName = \"a b\": expected name of letters, digits and _-.|%, at most 127 \
+             characters",
             "container.toml:3: brokerRole = \"MASTER\": expected one of ASYNC_MASTER, SYNC_MASTER, SLAVE",
             "container.toml:4: listenPort = 2: expected number, 3 to 65534",
             "container.toml:5: brokerIP1 = \"10.0.1\": expected IP address or host name",
@@ -195,7 +196,8 @@ fn bad_values_name_what_is_expected() {
             "container.toml:7: mappedFileSizeCommitLog = \"3GiB\": expected bytes, 4KiB to 2147483647",
             "container.toml:8: fileReservedTime = \"90m\": expected time in h, 0h to 1000000h",
             "container.toml:9: autoCreateTopicEnable = \"yes\": expected true or false",
-            "container.toml:10: messageDelayLevel = \"1s 2x\": expected delays such as \"1s 5m 2h\", separated by spaces",
+            "container.toml:10: messageDelayLevel = \"1s 2x\": expected delays such as \"1s 5m 2h\", separated by \
+             spaces",
             "container.toml:11: traceOn = 1.5: expected true or false",
         ],
     );
@@ -250,17 +252,13 @@ fn roles_ids_and_replica_counts_must_be_consistent() {
     check("haMasterAddress = \"master\"", &["container.toml:3: haMasterAddress = \"master\": expected host:port"]);
     check(
         "brokerRole = \"SLAVE\"\nbrokerId = 1\nenableSlaveActingMaster = true\ntotalReplicas = 2",
-        &[
-            "warning: container.toml:5: enableSlaveActingMaster: without slaveReadEnable an acting slave refuses the consumers \
-           sent to it",
-        ],
+        &["warning: container.toml:5: enableSlaveActingMaster: without slaveReadEnable an acting slave refuses \
+             the consumers sent to it"],
     );
     check(
         "enableSlaveActingMaster = true",
-        &[
-            "warning: container.toml:3: enableSlaveActingMaster: protects nothing with totalReplicas = 1: a broker that comes back \
-           takes nothing over from the others; count all copies there",
-        ],
+        &["warning: container.toml:3: enableSlaveActingMaster: gives no protection with totalReplicas = 1: a \
+             restarted broker does not catch up with the others; set totalReplicas to the size of the group"],
     );
     check("inSyncReplicas = 2", &["container.toml:3: inSyncReplicas = 2 is more than totalReplicas = 1"]);
     check("totalReplicas = 3\ninSyncReplicas = 2\nminInSyncReplicas = 2", &[]);
@@ -279,9 +277,8 @@ fn roles_ids_and_replica_counts_must_be_consistent() {
     );
     check(
         "storePathCommitLog = \"/d1/log,/d2/log\"",
-        &[
-            "container.toml:3: storePathCommitLog = /d1/log,/d2/log: several directories for one commit log are not supported",
-        ],
+        &["container.toml:3: storePathCommitLog = /d1/log,/d2/log: several directories for one commit log are not \
+             supported"],
     );
 }
 
@@ -294,8 +291,10 @@ fn ports_must_not_collide() {
          [[broker]]\nbrokerName = \"b\"\nlistenPort = 20911\nhaListenPort = 20909\n",
         &[
             "container.toml:4: port 9876 is listen of [http] and already listenPort of [namesrv] at container.toml:6",
-            "container.toml:11: port 10911 is listenPort - 2 of a-0 and already listenPort of [container] at container.toml:2",
-            "container.toml:15: port 20909 is haListenPort of b-0 and already listenPort - 2 of b-0 at container.toml:14",
+            "container.toml:11: port 10911 is listenPort - 2 of a-0 and already listenPort of [container] at \
+             container.toml:2",
+            "container.toml:15: port 20909 is haListenPort of b-0 and already listenPort - 2 of b-0 at \
+             container.toml:14",
         ],
     );
     check("[container]\nbindAddress = \"127.0.0.1\"\n[namesrv]\nbindAddress = \"127.0.0.2\"\nlistenPort = 10811", &[]);
@@ -305,7 +304,8 @@ fn ports_must_not_collide() {
          [[broker]]\nhaListenPort = 1\n[[broker]]\nbrokerId = 1\nbrokerRole = \"SLAVE\"\nhaListenPort = 2\n",
         &[
             "container.toml:3: port 20911 is listenPort of a-1 and already listenPort of a-0 at container.toml:3",
-            "container.toml:3: port 20909 is listenPort - 2 of a-1 and already listenPort - 2 of a-0 at container.toml:3",
+            "container.toml:3: port 20909 is listenPort - 2 of a-1 and already listenPort - 2 of a-0 at \
+             container.toml:3",
         ],
     );
 }
@@ -319,8 +319,8 @@ fn brokers_must_not_share_identity_or_directories() {
          [[broker]]\nbrokerName = \"d\"\nlistenPort = 40911\nstorePathRootDir = \"/d\"\nstorePathCommitLog = \"/work/d/b\"\n",
         &[
             "container.toml:5: broker DefaultCluster_a_0 is already defined at container.toml:2",
-            "container.toml:11: /work/d/a/c is storePathRootDir of c-0 and inside /work/d/a, which is storePathRootDir of a-0 \
-             at container.toml:3",
+            "container.toml:11: /work/d/a/c is storePathRootDir of c-0 and inside /work/d/a, which is \
+             storePathRootDir of a-0 at container.toml:3",
             "container.toml:16: /work/d/b is storePathCommitLog of d-0 and the same as /work/d/b, which is \
              storePathRootDir of a-0 at container.toml:7",
         ],
@@ -340,16 +340,13 @@ fn a_broker_name_belongs_to_one_cluster() {
 fn unreachable_addresses_are_reported() {
     check(
         "[[broker]]\nbrokerName = \"a\"\nbrokerIP1 = \"0.0.0.0\"\nbrokerIP2 = \"::1\"",
-        &[
-            "container.toml:3: brokerIP1 = 0.0.0.0: others cannot connect to it; where to listen is bindAddress of [container]",
-        ],
+        &["container.toml:3: brokerIP1 = 0.0.0.0: clients and slaves cannot connect to this address; to choose \
+             where to listen, set bindAddress in [container]"],
     );
     check(
         "[container]\nbindAddress = \"127.0.0.1\"\n[[broker]]\nbrokerName = \"a\"",
-        &[
-            "warning: container.toml:3: brokerIP1: clients elsewhere are told this address, but bindAddress of [container] \
-         is loopback",
-        ],
+        &["warning: container.toml:3: brokerIP1: this address is advertised to remote clients, but bindAddress of \
+             [container] is loopback"],
     );
 }
 
@@ -359,8 +356,10 @@ fn an_unknown_key_does_not_hide_a_collision() {
         "[container]\nlistenPort = 7000\n[[broker]]\nbrokerName = \"a\"\nbrokerID = 1\nlistenPort = 7000",
         &[
             "container.toml:5: unknown key brokerID in [[broker]], did you mean brokerId?",
-            "container.toml:6: port 7000 is listenPort of a-0 and already listenPort of [container] at container.toml:2",
-            "container.toml:6: port 6998 is listenPort - 2 of a-0 and already listenPort - 2 of [container] at container.toml:2",
+            "container.toml:6: port 7000 is listenPort of a-0 and already listenPort of [container] at \
+             container.toml:2",
+            "container.toml:6: port 6998 is listenPort - 2 of a-0 and already listenPort - 2 of [container] at \
+             container.toml:2",
         ],
     );
 }
@@ -382,18 +381,21 @@ fn one_key_is_warned_about_once() {
 
 #[test]
 fn a_broker_is_added_from_a_file_and_checked_against_the_running_ones() {
-    let text = "[defaults]\nregionId = \"r\"\n[[broker]]\nbrokerName = \"a\"\nlistenPort = 20910\nstorePathRootDir = \"/data\"";
+    let text = "[defaults]\nregionId = \"r\"\n[[broker]]\nbrokerName = \"a\"\nlistenPort = 20910\nstorePathRootDir = \
+         \"/data\"";
     let host_env = fake_host(&[("broker-b.conf", STOCK), ("bad.conf", "brokerId=x")], &[]);
-    let (config, _) = load(text, &host_env).expect("right");
-    let (new, warnings) = config.broker_from_conf(Path::new("broker-b.conf"), &host_env).expect("right");
+    let (config, _) = load(text, &host_env).expect("a valid configuration");
+    let (new, warnings) =
+        config.broker_from_conf(Path::new("broker-b.conf"), &host_env).expect("a valid configuration");
     assert_eq!((new.requests.region_id.as_str(), warnings.0.len()), ("r", 3));
     let clashes = config.check_neighbours(&config.brokers, &new).expect_err("clashes");
     assert_eq!(
         clashes.to_string().lines().collect::<Vec<_>>(),
         [
-            "broker-b.conf:9: port 20911 is listenPort of broker-b-0 and already haListenPort of a-0 at container.toml:5",
-            "broker-b.conf:10: /data/b is storePathRootDir of broker-b-0 and inside /data, which is storePathRootDir of a-0 \
-             at container.toml:6",
+            "broker-b.conf:9: port 20911 is listenPort of broker-b-0 and already haListenPort of a-0 at \
+             container.toml:5",
+            "broker-b.conf:10: /data/b is storePathRootDir of broker-b-0 and inside /data, which is \
+             storePathRootDir of a-0 at container.toml:6",
         ]
     );
     assert_eq!(config.check_neighbours([], &new), Ok(()));

@@ -1,4 +1,4 @@
-//! The folder as its users see it: texts in; options, errors and warnings out.
+//! Tests of the `config` module through its interface: file contents in; options, errors and warnings out.
 
 mod conf_files;
 mod dledger;
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Config, Errors, HostEnv, Warnings};
 
-/// A machine with these files and environment variables.
+/// Creates a fake host with these files and environment variables.
 fn fake_host(files: &[(&str, &str)], vars: &[(&str, &str)]) -> HostEnv {
     let owned = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
         pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect()
@@ -37,7 +37,7 @@ fn load(text: &str, host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
     Config::load(Path::new("container.toml"), text.as_bytes(), host_env)
 }
 
-/// What a user sees, line by line: errors, or else warnings.
+/// Returns the lines that a user sees: the errors, or the warnings if there are no errors.
 fn diagnostic_lines(result: Result<(Config, Warnings), Errors>) -> Vec<String> {
     match result {
         Ok((_, warnings)) => warnings.0.iter().map(|warning| format!("warning: {warning}")).collect(),

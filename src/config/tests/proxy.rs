@@ -1,4 +1,4 @@
-//! `[proxy]` and `rmq-proxy.json`.
+//! Tests of `[proxy]` and `rmq-proxy.json`.
 
 use std::path::Path;
 

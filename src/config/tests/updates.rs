@@ -1,4 +1,4 @@
-//! UPDATE_BROKER_CONFIG.
+//! Tests of run-time changes with UPDATE_BROKER_CONFIG.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ regionId = \"own\"
     }
 }
 
-/// What an update answers, and the changes as `key from -> to (file)`.
+/// Applies an update and compares the error, or the changes formatted as `key from -> to (file)`.
 fn check(broker: &Broker, text: &str, expected: Result<&[&str], &str>) {
     let show = |change: &Change| {
         let file = change.file.as_ref().map_or("until the end".into(), |file| file.display().to_string());

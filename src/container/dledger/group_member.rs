@@ -1,6 +1,8 @@
-//! A broker's part in its DLedger group, as the container keeps it: from its start to its end others find it, and it finds them.
+//! A broker's membership in its DLedger group. It connects the broker to the other members for as long as the broker
+//! runs.
 //!
-//! Java registers a DLedger broker first when it knows its role, and again with each role (`DLedgerRoleChangeHandler`); so do we.
+//! As in Java (`DLedgerRoleChangeHandler`), a DLedger broker first registers with the NameServers when it knows its
+//! role, and again after each role change.
 
 use std::sync::Arc;
 
@@ -16,19 +18,21 @@ use crate::replication::link::tcp::Listener;
 use super::peers;
 use crate::cluster::dledger_transport::{DledgerTransport, GroupMember, HandoffSender, MemberSink, handoff};
 
-/// What the life of a member of a DLedger group holds besides that of any broker.
+/// The additional state that a broker's lifecycle task holds for a member of a DLedger group.
 pub(crate) struct DledgerMember {
     transport: DledgerTransport,
     group_member: GroupMember,
-    /// Its port and where connections for the log go, until it has come.
+    /// The member's DLedger port and the channel that forwards replication connections to the broker. `register` takes
+    /// both.
     port: Option<(TcpListener, HandoffSender)>,
-    /// Where the broker learns who else is in this process.
+    /// Publishes to the broker the links to the other members that run in this process.
     local_links: watch::Sender<LocalLinks>,
     peers: Vec<Peer>,
 }
 
 impl DledgerMember {
-    /// What a member needs before it starts; says where its connections for the log come from.
+    /// Prepares a broker's membership before it starts. Returns the source of its replication connections, its links to
+    /// local members, and the membership, which is `None` without DLedger.
     pub(crate) fn prepare(
         transport: &DledgerTransport,
         config: &config::Broker,
@@ -51,7 +55,7 @@ impl DledgerMember {
         (Listener::Forwarded(handoff_receiver), known_links, Some(dledger_member))
     }
 
-    /// The broker has started: others find it from now on.
+    /// Makes the started broker reachable for the other members.
     pub(crate) async fn register(&mut self, owner: &Arc<str>, started: &StartedBroker) {
         let member = Arc::new(started.handle.clone());
         self.transport.register(&self.group_member, self.peers.clone(), member, &started.local_link).await;
@@ -60,7 +64,7 @@ impl DledgerMember {
         }
     }
 
-    /// Somebody has come to this process or left it.
+    /// Updates the links to local members after a member has started or stopped in this process.
     pub(crate) fn refresh_local_links(&self) {
         let others = self.transport.local_peers(&self.group_member);
         self.local_links.send_if_modified(|local_links| {
@@ -70,7 +74,7 @@ impl DledgerMember {
         });
     }
 
-    /// Its configuration has changed, and perhaps its peers.
+    /// Applies and persists the peer list of an updated configuration, if the list has changed.
     pub(crate) async fn update_peers(&mut self, env: &Env, config: &config::Broker) {
         let peers = config.dledger.as_ref().map_or(&[][..], |dledger| &dledger.peers);
         if self.peers != peers {
@@ -80,7 +84,7 @@ impl DledgerMember {
         }
     }
 
-    /// The broker has ended; nothing of it runs any more.
+    /// Removes the member from the transport after the broker has stopped completely.
     pub(crate) async fn unregister(&self) {
         self.transport.unregister(&self.group_member).await;
     }
@@ -96,14 +100,12 @@ impl MemberSink for Handle {
     }
 }
 
-/// What a member waits for before it is registered, and whenever its group has no leader.
+/// Returns the reason why a member is not ready while its group has no leader, at startup or later. Returns `None` if
+/// there is a leader.
 pub(crate) fn pre_online_reason(raft_status: Option<&RaftStatus>) -> Option<Arc<str>> {
     let raft_status = raft_status.filter(|raft_status| raft_status.leader.is_none())?;
     let (role, term) = (crate::container::supervisor::status::raft_role_name(raft_status.role), raft_status.term);
-    let others = if raft_status.needs_all_voters {
-        ": members that are here may lack messages, start the others too"
-    } else {
-        ""
-    };
+    let others =
+        if raft_status.needs_all_voters { ": the running members may lack messages, start the others too" } else { "" };
     Some(format!("its DLedger group has no leader, {role} in term {term}{others}").into())
 }

@@ -1,13 +1,15 @@
-//! Who is in a DLedger group: its members know, whatever their files say.
+//! Effective peer list of a DLedger group. The group's persisted membership takes precedence over the configuration
+//! file.
 //!
 //! ```text
-//! raftState: members of the group --\
-//! raftPeers: where they were --------+--> dLegerPeers in force: those of the file, and whoever else is in the group
-//! the file: dLegerPeers ------------/  \-> what differs, and what to do
+//! raftState: members of the group ---\
+//! raftPeers: last known addresses ----+--> effective dLegerPeers: configured peers plus the other group members
+//! configuration: dLegerPeers --------/ \-> a warning that lists the differences and how to resolve them
 //! ```
 //!
-//! A member that was added while the group ran is missing in files that nobody has changed, and has a vote all the same: without its address the others would
-//! neither believe nor follow it. `raftPeers` is the address book for that: what was in force last. Voters are changed by the leader alone, on demand.
+//! A member that was added at runtime is missing from configuration files that were not updated, but it still votes.
+//! Without its address, the other members would neither accept its messages nor follow it. `raftPeers` therefore stores
+//! the last effective peer list. Only the leader changes the voters, and only on request.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,10 +22,10 @@ use crate::raft::HardState;
 
 use crate::container::supervisor::display_name::display_name;
 
-/// The address book, in `storePathRootDir`.
+/// File in `storePathRootDir` that stores the last effective peer list.
 const PEERS_FILE: &str = "raftPeers";
 
-/// The member with the peers that its group has; any other broker as it is.
+/// Returns the broker's configuration with the effective peer list. A broker without DLedger is returned unchanged.
 pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc<Broker> {
     if broker.dledger.is_none() {
         return Arc::clone(broker);
@@ -33,7 +35,7 @@ pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc
     effective.unwrap_or_else(|_full| Arc::clone(broker))
 }
 
-/// These peers are in force from now on.
+/// Persists `peers` as the effective peer list.
 pub(super) async fn save(env: &Env, root: &Path, peers: &[Peer]) {
     let (disk, root, text) = (Arc::clone(&env.disk), root.to_owned(), format_peers(peers));
     let written = env.pool.share(1, 1).run(move || write(&*disk, &root, &text)).await;
@@ -45,7 +47,7 @@ fn write(disk: &dyn Disk, root: &Path, text: &str) {
     if disk.read(&path).is_ok_and(|before| before == text.as_bytes()) {
         return;
     }
-    // Without the book the file alone counts, as before.
+    // A failed write is not fatal: without the saved list, the next start uses only the configured peers.
     if let Err(error) = disk.replace(&path, text.as_bytes(), None) {
         tracing::warn!(path = %path.display(), %error, "the addresses of the group's members were not saved");
     }
@@ -54,7 +56,7 @@ fn write(disk: &dyn Disk, root: &Path, text: &str) {
 fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     let (Some(dledger), root) = (&broker.dledger, &broker.store.root) else { return Arc::clone(broker) };
     let state = disk.read(&root.join("raftState")).unwrap_or_default();
-    // Of a damaged one the start says what to do.
+    // A corrupt `raftState` is reported, with advice, when the broker starts.
     let Ok(HardState { membership, .. }) = HardState::from_file(&String::from_utf8_lossy(&state)) else {
         return Arc::clone(broker);
     };
@@ -81,7 +83,8 @@ fn format_peers(peers: &[Peer]) -> String {
     peers.iter().map(|peer| format!("{}-{}", MemberId(peer.member), peer.address)).collect::<Vec<_>>().join(";")
 }
 
-/// The properties that make the peers whole: members of the group that are missing in the file and stand in the book. None when there are none.
+/// Returns the properties that add the group members that are missing from the configuration but have a saved address.
+/// Returns `None` if there are no such members.
 fn missing_peer_properties(file: &Dledger, group: &Membership, saved_peers: &[Peer]) -> Option<String> {
     let is_missing = |peer: &&Peer| group.contains(MemberId(peer.member)) && file.peer(peer.member).is_none();
     let missing: Vec<Peer> = saved_peers.iter().filter(is_missing).cloned().collect();
@@ -96,7 +99,7 @@ fn missing_peer_properties(file: &Dledger, group: &Membership, saved_peers: &[Pe
     Some(format!("dLegerPeers={}\nraft.learners={}\n", format_peers(&peers), learners.join(";")))
 }
 
-/// What an operator is to know when the voters of the file are not those of the group, as this member knows it.
+/// Returns a warning if the configured voters differ from the group's voters as last known to this member.
 fn describe_mismatch(file: &Dledger, group: &Membership) -> Option<String> {
     let wanted: BTreeSet<MemberId> = file.voters().map(MemberId).collect();
     if group.voters.is_empty() || wanted == group.voters {
@@ -106,18 +109,19 @@ fn describe_mismatch(file: &Dledger, group: &Membership) -> Option<String> {
     let difference = |one: &BTreeSet<MemberId>, other: &BTreeSet<MemberId>| -> BTreeSet<MemberId> { one - other };
     let (added, removed) = (difference(&wanted, &group.voters), difference(&group.voters, &wanted));
     let mut text = format!(
-        "dLegerPeers of the file has the voters {}, but the group has {}, and that counts.",
+        "dLegerPeers of the file has the voters {}, but the group has {}, which takes precedence.",
         list(&wanted),
         list(&group.voters)
     );
     if !added.is_empty() {
-        text += &format!(" {} in the file alone: no vote.", list(&added));
+        text += &format!(" {} only in the file: not voting.", list(&added));
     }
     if !removed.is_empty() {
-        text += &format!(" {} in the group alone: a vote as before.", list(&removed));
+        text += &format!(" {} only in the group: still voting.", list(&removed));
     }
-    text += " If the file is right, change the group: mqadmin updateBrokerConfig -k dLegerPeers at its leader, one voter more or less each time. \
-             If the group is right, write its members into dLegerPeers of the file.";
+    text += " If the file is right, change the group: run mqadmin updateBrokerConfig -k dLegerPeers on its leader, \
+         adding or removing one voter at a time. If the group is right, write its members into dLegerPeers of the \
+         file.";
     Some(text)
 }
 
@@ -155,16 +159,16 @@ mod tests {
             let warning = describe_mismatch(&file(members, learners), &group(voters, &[]));
             assert_eq!(warning.is_none(), expected.is_empty(), "{warning:?}");
             for part in expected {
-                assert!(warning.as_ref().is_some_and(|said| said.contains(part)), "{part}: {warning:?}");
+                assert!(warning.as_ref().is_some_and(|text| text.contains(part)), "{part}: {warning:?}");
             }
         };
         check(&[0, 1, 2], &[], &[0, 1, 2], &[]);
         check(&[0, 1, 2, 3], &[3], &[0, 1, 2], &[]);
-        // A member that has never heard of its group.
+        // A member that has no persisted membership yet.
         check(&[0, 1, 2], &[], &[], &[]);
         let advice = "mqadmin updateBrokerConfig -k dLegerPeers";
-        check(&[0, 1, 2, 3, 4], &[], &[0, 1, 2], &["the group has n0;n1;n2,", "n3;n4 in the file alone", advice]);
-        check(&[0, 1, 2], &[], &[0, 1, 2, 3, 4], &["n3;n4 in the group alone", advice]);
+        check(&[0, 1, 2, 3, 4], &[], &[0, 1, 2], &["the group has n0;n1;n2,", "n3;n4 only in the file", advice]);
+        check(&[0, 1, 2], &[], &[0, 1, 2, 3, 4], &["n3;n4 only in the group", advice]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A broker's own figures as series, under the names a Java 5.5.0 broker exports.
+//! Conversion of a broker's snapshot to metrics, with the names that a Java 5.5.0 broker exports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::codes::{language, version};
 use crate::store::timers::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS};
 
-/// `protocol_type`: what clients of these ports speak.
+/// Value of the `protocol_type` label for the brokers' ports.
 pub(super) const PROTOCOL: &str = "remoting";
 
-/// `storage_type` and `storage_medium`.
+/// Values of the `storage_type` and `storage_medium` labels.
 const LOCAL_DISK: [&str; 2] = ["local", "disk"];
 
-/// Topics, groups or pairs of both that are written in one go.
+/// Number of topics, groups or topic-group pairs that one `Source` writes.
 const SLICE_LEN: usize = 32;
 
-/// Everything one broker says of itself.
+/// Returns the sources that write all metrics of one broker's snapshot.
 pub(super) fn sources(owner: &OwnerLabels, broker: &Arc<Snapshot>) -> Vec<Source> {
     let source = |add: fn(&mut Exposition, &OwnerLabels, &Snapshot)| -> Source {
         let (owner, broker) = (owner.clone(), Arc::clone(broker));
@@ -136,7 +136,7 @@ fn add_incoming(out: &mut Exposition, owner: &OwnerLabels, topics: &[TopicCounts
         out.add(&series::MESSAGES_IN, Some(owner), &labels, to_sample(topic.messages));
         out.add(&series::THROUGHPUT_IN, Some(owner), &labels, to_sample(topic.bytes));
         let sizes = &topic.sizes;
-        // Seven buckets for each of thousands of topics nobody uses would be most of the page.
+        // Skip unused topics: seven buckets for each of thousands of them would make up most of the response.
         if topic.messages > 0 {
             let buckets = Buckets { bounds: &SIZE_BOUNDS, counts: &sizes.buckets, sum: to_sample(sizes.sum) };
             out.histogram(&series::MESSAGE_SIZE, Some(owner), &labels, buckets);
@@ -194,7 +194,8 @@ fn add_clients(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
     if !out.wants(&[&series::PRODUCER_CONNECTIONS, &series::CONSUMER_CONNECTIONS]) {
         return;
     }
-    // Versions that this broker does not know have one name.
+    // All unknown client versions map to the same label value, so sum the connections by label to avoid duplicate
+    // series.
     let mut producing: BTreeMap<_, usize> = BTreeMap::new();
     for producers in &broker.producers {
         *producing.entry(client_labels(producers.language, producers.version)).or_default() += producers.connections;
@@ -266,7 +267,7 @@ fn add_lags(out: &mut Exposition, owner: &OwnerLabels, lags: &[GroupLag]) {
     }
 }
 
-/// Labels `language` and `version`, in lower case as Java writes them.
+/// Returns the values of the `language` and `version` labels, in lower case as in Java.
 fn client_labels(language: u8, version: i32) -> (String, String) {
     (language::name(language).to_lowercase(), version::name(version).to_lowercase())
 }

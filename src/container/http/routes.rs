@@ -1,4 +1,4 @@
-//! The pages of the HTTP endpoint.
+//! Request handlers for the paths of the HTTP endpoint.
 
 use std::fmt::Write;
 
@@ -15,7 +15,7 @@ use crate::cluster::registration::{NameServerStatus, Registrar};
 use crate::container::supervisor::Supervisor;
 use crate::container::supervisor::status::{BrokerStatus, State, raft_role_name};
 
-/// What the pages are made from.
+/// The container state from which HTTP responses are built.
 pub(crate) struct ContainerRoutes {
     supervisor: Supervisor,
     registrar: Registrar,
@@ -24,9 +24,9 @@ pub(crate) struct ContainerRoutes {
 }
 
 const INDEX: &str = "\
-/metrics  every series, for Prometheus
-/livez    200 while the process lives
-/readyz   200 when every broker serves and lacks no messages, with what each is doing; /readyz?broker=NAME of one
+/metrics  all metrics, for Prometheus
+/livez    200 while the process is running
+/readyz   200 when every broker is serving and has caught up; lists each broker's state (one broker: /readyz?broker=NAME)
 /brokers  the brokers as JSON
 ";
 
@@ -35,8 +35,9 @@ impl ContainerRoutes {
         ContainerRoutes { supervisor, registrar, env: env.clone(), scrape }
     }
 
-    /// A line for each broker, then one for each NameServer. Whether those answer does not decide readiness: a broker serves
-    /// its clients without them. `wanted` are the brokers of this name, or the one of this identity.
+    /// Handles `/readyz`, with one line for each broker, the Controller and each NameServer. An unreachable NameServer
+    /// does not affect readiness, because a broker can serve its clients without it. `broker_filter` selects brokers by
+    /// name or by full identity.
     fn readyz(&self, broker_filter: Option<&str>) -> HttpResponse {
         let mut brokers = self.supervisor.brokers();
         if let Some(broker_filter) = broker_filter {
@@ -114,7 +115,7 @@ impl http::Routes for ContainerRoutes {
     }
 }
 
-/// OpenMetrics for who asks for it at least as much as for plain text.
+/// Chooses OpenMetrics if the `Accept` header ranks it at least as high as plain text.
 fn negotiate_format(accept: &str) -> (Format, &'static str) {
     let quality = http::quality(accept, "application/openmetrics-text");
     if quality > 0.0 && quality >= http::quality(accept, "text/plain") {
@@ -172,7 +173,7 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered: &[&str]) -> Valu
     json
 }
 
-/// A member of a DLedger group; no more than its name while it does not serve.
+/// Returns the `dledger` object of a broker in `/brokers`. It has only the group name while the broker is not serving.
 fn dledger_json(group: &str, raft_status: Option<&RaftStatus>) -> Value {
     let Some(raft_status) = raft_status else { return json!({ "group": group }) };
     json!({
@@ -188,10 +189,10 @@ fn dledger_json(group: &str, raft_status: Option<&RaftStatus>) -> Value {
 fn name_server_state(server: &NameServerStatus) -> String {
     let brokers = server.registered.len();
     match (server.reachable, &server.last_error) {
-        (Some(true), _) => format!("answers, {brokers} brokers registered"),
-        (Some(false), Some((_, error))) => format!("does not answer: {error}"),
-        (Some(false), None) => "does not answer".to_owned(),
-        (None, _) => "not asked yet".to_owned(),
+        (Some(true), _) => format!("reachable, {brokers} brokers registered"),
+        (Some(false), Some((_, error))) => format!("unreachable: {error}"),
+        (Some(false), None) => "unreachable".to_owned(),
+        (None, _) => "not contacted yet".to_owned(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! One scrape: every broker is asked for its figures, and what it and the process say becomes a page.
+//! Collection of metrics for `/metrics`: takes a snapshot of every broker and combines them with the process's metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,7 +23,7 @@ use crate::container::controller::{self, Controller};
 use crate::container::supervisor::Supervisor;
 use crate::container::supervisor::status::{BrokerStatus, Serving, State, raft_role_name};
 
-/// The container's long-lived recorder. Without `[http]` nobody could read it, so it records nothing.
+/// Creates the process-wide metrics recorder. Without `[http]` the metrics cannot be read, so it records nothing.
 pub(crate) fn process_metrics(config: &Config, env: &Env) -> ProcessMetrics {
     if config.http.is_none() {
         return ProcessMetrics::default();
@@ -37,7 +37,7 @@ pub(crate) fn process_metrics(config: &Config, env: &Env) -> ProcessMetrics {
     metrics
 }
 
-/// Where a page of metrics comes from.
+/// Collects the metrics of all components of the container.
 pub(crate) struct Scraper {
     metrics: ProcessMetrics,
     supervisor: Supervisor,
@@ -80,7 +80,7 @@ impl Scraper {
         Scraper { controller, ..self }
     }
 
-    /// The page, as of now.
+    /// Collects the current metrics and returns the body of the `/metrics` response.
     pub(crate) async fn render(&self, format: Format) -> ScrapeResponse {
         let now = self.env.clock.monotonic();
         let mut sources: Vec<Source> = Vec::new();
@@ -93,7 +93,7 @@ impl Scraper {
             }
             let serves = broker.state.is_ready() && !broker.state.hangs(now);
             let is_up = serves && snapshot.as_ref().is_none_or(|snapshot| snapshot.is_up);
-            // One that serves and has not given its figures yet may be a slave.
+            // A serving broker without a snapshot yet may be a slave, so omit the writable gauge for it.
             let takes_messages =
                 if serves { snapshot.as_ref().map(|snapshot| snapshot.accepts_messages) } else { Some(false) };
             sources.push(Box::new(move |out| {
@@ -120,7 +120,7 @@ impl Scraper {
         ScrapeResponse::new(format, &self.metrics, sources)
     }
 
-    /// Every broker with its figures, if it serves and gives them in time.
+    /// Returns every broker's status, with a snapshot if the broker is serving and provides one in time.
     async fn collect_snapshots(&self) -> Vec<(BrokerStatus, Option<Arc<Snapshot>>)> {
         let spawn_snapshot = |broker: BrokerStatus| {
             let (owner, env): (Arc<str>, _) = (broker.identity.to_string().into(), self.env.clone());
@@ -143,7 +143,7 @@ impl Scraper {
         snapshots
     }
 
-    /// The ports that belong to no broker: the container's and the NameServer's.
+    /// Returns the metrics of the ports that belong to the container, the NameServer and the Controller.
     fn own_port_metrics(&self) -> Source {
         let mut ports = Vec::new();
         for port in self.dispatch.ports() {
@@ -160,7 +160,8 @@ impl Scraper {
         Box::new(move |out| ports.iter().for_each(|(owner, name, counters)| add_port(out, owner, name, counters)))
     }
 
-    /// The list of NameServers can change, so their series are not kept between scrapes.
+    /// Returns the metrics for each NameServer. They bypass the recorder, because the list of NameServers can change
+    /// between scrapes.
     fn name_server_metrics(&self) -> Source {
         let servers = self.registrar.status();
         Box::new(move |out| {
@@ -181,7 +182,7 @@ impl Scraper {
         })
     }
 
-    /// Connections, buffers and the I/O pool.
+    /// Records the usage of connections, buffers and the I/O pool.
     fn record_shared_resources(&self) {
         let (transport, pool) = (self.dispatch.transport(), &self.env.pool);
         for (family, value) in [
@@ -198,7 +199,7 @@ impl Scraper {
         self.metrics.counter(&series::POOL_SYNCS, &[]).absolute(pool.sync_count());
     }
 
-    /// Traffic between the members of DLedger groups.
+    /// Records the traffic between the members of DLedger groups.
     fn record_dledger_transport(&self) {
         let counters = self.dledger_transport.counters();
         self.metrics.gauge(&series::MEMBERS_STREAMS, &[]).set(to_sample(counters.streams.load(Ordering::Relaxed)));
@@ -208,7 +209,8 @@ impl Scraper {
         }
     }
 
-    /// The version and the `process_*` series, which need /proc. Returns the CPU time, which a recorder cannot hold.
+    /// Records the version and the `process_*` metrics, which need `/proc`. CPU time is returned as a separate source,
+    /// because the recorder's counters cannot hold fractions.
     fn record_process(&self) -> Option<Source> {
         let gauge = |family| self.metrics.gauge(family, &[]);
         self.metrics.gauge(&series::BUILD_INFO, &[env!("CARGO_PKG_VERSION").into()]).set(1.0);
@@ -246,7 +248,7 @@ fn add_state(out: &mut Exposition, owner: &OwnerLabels, broker: &BrokerStatus, i
     }
 }
 
-/// What a broker under a Controller is.
+/// Adds the role, epoch and SyncStateSet metrics of a broker in Controller mode.
 fn add_replica(out: &mut Exposition, owner: &OwnerLabels, replica: &ReplicaStatus) {
     let Some(id) = replica.id.map(|id| id.to_string()) else { return };
     out.add(&series::MASTER_EPOCH, Some(owner), &[&id], replica.epoch.0.into());
@@ -258,7 +260,7 @@ fn add_replica(out: &mut Exposition, owner: &OwnerLabels, replica: &ReplicaStatu
     }
 }
 
-/// What a member of a DLedger group is.
+/// Adds the Raft metrics of a member of a DLedger group.
 fn add_raft_status(out: &mut Exposition, owner: &OwnerLabels, member: &str, raft_status: &RaftStatus) {
     let number = |value: i64| to_sample(u64::try_from(value).unwrap_or(0));
     out.add(&series::RAFT_TERM, Some(owner), &[member], number(raft_status.term.0.into()));
@@ -317,7 +319,7 @@ fn add_admission(out: &mut Exposition, owner: &OwnerLabels, admission: &Admissio
     }
     if out.wants(&[&series::SENDS_REFUSED]) {
         for (reason, refused) in admission.latencies().refused_sends() {
-            // What did not even get into its lane has no latency.
+            // Sends rejected because the lane was full have no latency sample, so add them from the lane's counter.
             let before = if reason == "busy" { admission.refused(Lane::Send) as u64 } else { 0 };
             out.add(&series::SENDS_REFUSED, Some(owner), &[reason], to_sample(refused + before));
         }

@@ -1,4 +1,4 @@
-//! The table on stdout when everything has started, or tried to.
+//! Startup banner: the table printed to stdout after every broker has started or failed.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use crate::config::Config;
 
 use crate::container::supervisor::status::{BrokerStatus, State};
 
-/// Who serves where, and who does not and why.
+/// Formats the banner: the addresses of all brokers and services, and the reason for each broker that is not ready.
 pub(crate) fn text(
     config: &Config,
     brokers: &[BrokerStatus],
@@ -64,7 +64,8 @@ pub(crate) fn text(
     out
 }
 
-/// A member of a DLedger group is what its group has made of it.
+/// Returns the text of the ROLE column: the elected role with its epoch or term in Controller or DLedger mode,
+/// otherwise the configured role.
 fn role(broker: &BrokerStatus) -> String {
     if let Some(replica) = broker.replica() {
         return format!("{} epoch {}", broker.role_now(), replica.epoch);

@@ -1,35 +1,36 @@
-//! File descriptors: how many the process may have, and who gets them.
+//! File descriptor budget: divides the process's open file limit between stores and connections.
 //!
 //! ```text
-//! the process's limit ── kept back: the process itself, then for each broker its ports, links and the files of its store
-//!                     └─ the rest: connections; further ones are refused
+//! the process's limit ── reserved: the process itself, and each broker's ports, links and store files
+//!                      └─ the rest: connections; further ones are refused
 //! ```
 //!
-//! Connections come from outside and would take all there are, and a store that cannot open its next file cannot go on. Where the limit is too small
-//! for both, stores keep fewer files open, which costs time and no message.
+//! Without a reserve, clients could use up all descriptors, and a store that cannot open its next file cannot continue.
+//! If the limit is too low for both, stores keep fewer files open, which is slower but loses no messages.
 
 use rustix::process::{Resource, getrlimit};
 
 use crate::config::STORE_FILES;
 use crate::env::raise_file_limit;
 
-/// For the process itself: HTTP, the ports of the container, the runtime, a log file.
+/// Descriptors reserved for the process itself: HTTP, the container's ports, the runtime and a log file.
 const PROCESS_RESERVED: u64 = 96;
-/// For a broker besides the files of its store: ports, links to others, files and folders that are open for a moment.
+/// Descriptors reserved for each broker besides its store files: ports, links to other brokers, and briefly opened
+/// files and directories.
 const BROKER_RESERVED: u64 = 16;
-/// Files that a store keeps open at least.
+/// Lower bound for a store's open file limit.
 const STORE_FILES_MIN: usize = 8;
 
-/// Who may have how many.
+/// The descriptor limits for connections and stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FdBudget {
-    /// All connections together.
+    /// Maximum number of connections in the whole process.
     pub(crate) connections: u64,
-    /// Open files of each store.
+    /// Maximum number of open files for each store.
     pub(crate) store_files: usize,
 }
 
-/// Shares out `limit` between `brokers` and at most `connections`.
+/// Divides `limit` descriptors between the stores of `brokers` brokers and at most `connections` connections.
 pub(crate) fn allocate(limit: Option<u64>, brokers: usize, connections: usize) -> FdBudget {
     let (brokers, connections) = (brokers.max(1) as u64, connections as u64);
     let limit = limit.unwrap_or(u64::MAX);
@@ -43,22 +44,22 @@ pub(crate) fn allocate(limit: Option<u64>, brokers: usize, connections: usize) -
     }
 }
 
-/// The limit that is in force; none when there is none.
+/// Returns the current soft limit on open files, or `None` if it is unlimited.
 pub(crate) fn limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// Raises the soft limit of open files to the hard one, as a JVM does, and says so when that is too few.
+/// Raises the soft limit on open files to the hard limit, as a JVM does, and logs a message if that is still too low.
 ///
-/// The soft limit is 1024 on many systems, kept low for programs that use `select`; every connection and every open file of
-/// a store takes one.
+/// Many systems keep the soft limit at 1024 for programs that use `select`. Every connection and every open store file
+/// needs one descriptor.
 pub(crate) fn raise_limit(brokers: usize, connections: usize) {
-    // Where that is refused, the lower limit is shared out.
+    // If the limit cannot be raised, the current limit is divided instead.
     raise_file_limit();
     let files = limit();
     let FdBudget { connections: possible, store_files } = allocate(files, brokers, connections);
-    let advice = "the process may open too few files for limits.connections beside those of its stores; raise its hard limit (ulimit -Hn, \
-                  LimitNOFILE) or lower limits.connections";
+    let advice = "the process may open too few files for limits.connections beside those of its stores; raise its hard limit \
+         (ulimit -Hn, LimitNOFILE) or lower limits.connections";
     if possible < connections as u64 / 2 {
         tracing::warn!(?files, possible, connections, store_files, "{advice}");
     } else if possible < connections as u64 {

@@ -1,4 +1,4 @@
-//! The machine under a container: what the configuration asks of it, and the environment everything runs in.
+//! Access to the host machine: the properties that the configuration needs, and the production `Env`.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
@@ -7,10 +7,10 @@ use std::sync::Arc;
 use crate::config::{self, HostEnv};
 use crate::env::{Disk, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks};
 
-/// Jobs of all brokers together that may wait for a thread of the pool.
+/// Maximum number of jobs, across all brokers, that may wait for a thread of the I/O pool.
 const POOL_QUEUE_MAX: usize = 4_096;
 
-/// The machine as the configuration sees it.
+/// Returns the host's files, environment variables and properties for loading a configuration.
 #[must_use]
 pub fn outside() -> HostEnv {
     HostEnv {
@@ -22,10 +22,10 @@ pub fn outside() -> HostEnv {
     }
 }
 
-/// The machine's clocks, files and chance, and a pool of the size the configuration gives.
+/// Creates an environment with the system's clock, disk and randomness, and an I/O pool of the configured size.
 ///
 /// # Errors
-/// The kernel's, when a thread cannot be started.
+/// Returns the operating system's error if a thread cannot be started.
 pub fn environment(config: &config::Container) -> io::Result<Env> {
     Ok(Env {
         clock: Arc::new(SystemClock::new()),
@@ -36,7 +36,8 @@ pub fn environment(config: &config::Container) -> io::Result<Env> {
     })
 }
 
-/// The address this machine would send from to reach others; loopback when it has no route. Connecting a UDP socket sends nothing.
+/// Returns the source address of the default route, or loopback if there is no route. Connecting a UDP socket sends no
+/// packet.
 fn local_address() -> IpAddr {
     let routed = || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;

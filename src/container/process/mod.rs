@@ -26,35 +26,35 @@ use crate::observe::logs;
 
 use super::{Container, StartError, State};
 
-/// How a process ended, as [`run`] says it.
+/// The way a process ended, as returned by [`run`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// It was asked to end, and everything is on disk.
+    /// The shutdown was graceful, and all data is on disk.
     Clean,
-    /// It could not start.
+    /// The container could not start.
     NotStarted,
-    /// It was asked twice and did not wait for anything, or something could not be saved.
+    /// A second signal cut the shutdown short, or some data could not be saved.
     Forced,
 }
 
-/// How a process ended.
+/// The way a process ended, as returned by `run_to_end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// It was asked to end, and everything is on disk.
+    /// The shutdown was graceful, and all data is on disk.
     Clean,
-    /// It could not start.
+    /// The container could not start.
     NotStarted,
-    /// It was asked twice and did not wait for anything.
+    /// A second signal cut the shutdown short.
     Forced,
-    /// It was asked to end, and something could not be saved; the log says what.
+    /// The shutdown finished, but some data could not be saved. The log has the details.
     Unsaved,
 }
 
-/// How long the table at the start may take to be shown before nobody waits for it any more.
+/// Maximum time to wait for the startup banner to be written to stdout.
 const BANNER_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Like [`run_to_end`], for programs that know three ends.
+/// Runs a container like [`run_to_end`], but reports unsaved data as `Exit::Forced`.
 #[must_use]
 pub fn run(config: Config, outside: HostEnv) -> Exit {
     match run_to_end(config, outside) {
@@ -64,14 +64,14 @@ pub fn run(config: Config, outside: HostEnv) -> Exit {
     }
 }
 
-/// Runs a container until SIGTERM, SIGINT or, unless that is ignored, SIGHUP.
+/// Runs a container until SIGTERM, SIGINT or, unless the process ignores it, SIGHUP.
 ///
-/// The table of brokers goes to stdout when all of them have served or failed once.
+/// Prints the table of brokers to stdout after the first start attempt of every broker has succeeded or failed.
 #[must_use]
 pub fn run_to_end(config: Config, outside: HostEnv) -> Outcome {
     fd_budget::raise_limit(config.brokers.len(), config.container.limits.connections);
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        // One more, in reserve.
+        // The extra worker thread is kept as a spare for when a disk hangs.
         .worker_threads(config.container.worker_threads + 1)
         .thread_name("worker")
         .enable_all()
@@ -81,7 +81,7 @@ pub fn run_to_end(config: Config, outside: HostEnv) -> Outcome {
         (Err(error), _) | (_, Err(error)) => return not_started(&StartError::Threads(error)),
     };
     let outcome = runtime.block_on(serve(config, outside, &env));
-    // A recovery that was left behind may still hold a thread of the pool; nobody waits for it.
+    // An abandoned recovery may still occupy a thread of the I/O pool, so do not wait for it.
     runtime.shutdown_background();
     outcome
 }
@@ -109,7 +109,7 @@ async fn serve(config: Config, outside: HostEnv, env: &Env) -> Outcome {
             let mut brokers = container.supervisor().brokers();
             let have_failed =
                 !brokers.is_empty() && brokers.iter().all(|broker| matches!(broker.state, State::Failed { .. }));
-            // The process is about to end, so nobody starts them again.
+            // The process is about to exit, so the banner must not announce a restart.
             for broker in brokers.iter_mut().filter(|_| have_failed) {
                 broker.state.cancel_restart();
             }
@@ -147,7 +147,7 @@ async fn serve(config: Config, outside: HostEnv, env: &Env) -> Outcome {
             }
         }
         name = signals.second_signal(env) => {
-            tracing::warn!(signal = name, "ended without waiting; what was not synced is recovered at the next start");
+            tracing::warn!(signal = name, "exiting without waiting; data that was not flushed is recovered at the next start");
             Outcome::Forced
         }
     }
@@ -158,7 +158,7 @@ fn not_started(error: &StartError) -> Outcome {
     Outcome::NotStarted
 }
 
-/// A stdout that nobody reads is no reason to end, and none to wait.
+/// Prints `text` from a separate thread, so that a closed or blocked stdout neither ends nor stalls the process.
 fn print(text: &str) {
     match Output::start("stdout", io::stdout(), |_| String::new()) {
         Ok(stdout) => {
@@ -172,17 +172,18 @@ fn print(text: &str) {
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// The terminal has gone; none when the process is to outlive it.
+    /// SIGHUP, sent when the terminal closes. `None` if the process was started with SIGHUP ignored, as by `nohup`.
     hangup: Option<Signal>,
-    /// With which a JVM shows its threads, and goes on.
+    /// SIGQUIT. A JVM prints a thread dump and keeps running, so this process keeps running too.
     quit: Signal,
 }
 
-/// One request to stop may arrive as several signals: `timeout`, a terminal and `cargo run` signal a process and its group.
+/// Signals within this interval count as one stop request. `timeout`, a terminal and `cargo run` signal both a process
+/// and its group.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(500);
 
 impl Signals {
-    /// A signal that is a second request.
+    /// Waits for a second stop request, ignoring signals within `SIGNAL_DEBOUNCE`, and returns the signal's name.
     async fn second_signal(&mut self, env: &Env) -> &'static str {
         let first = env.clock.monotonic();
         loop {
@@ -214,7 +215,7 @@ impl Signals {
                 _ = self.terminate.recv() => return "SIGTERM",
                 _ = self.interrupt.recv() => return "SIGINT",
                 _ = hangup => return "SIGHUP",
-                _ = self.quit.recv() => tracing::info!("SIGQUIT: there are no threads of a JVM to show; /brokers and /metrics say how it goes"),
+                _ = self.quit.recv() => tracing::info!("SIGQUIT: there is no JVM thread dump to show; see /brokers and /metrics for the current state"),
             }
         }
     }

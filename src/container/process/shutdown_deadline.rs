@@ -1,24 +1,26 @@
-//! How long a stop waits for its brokers: pure.
+//! Deadline for a graceful shutdown of the brokers. This module does no I/O.
 //!
-//! Whoever stops a process kills it when it does not end in time: `docker stop` after 10 s, kubernetes after 30 s, systemd after 90 s, if nobody has
-//! said otherwise. So a stop goes on while it gets somewhere, but not until it is killed, as nobody would hear what was not saved. One that gets nowhere ends
-//! in time for kubernetes. For `docker stop` there is a line in the log before.
+//! Service managers kill a process that does not exit in time: by default, `docker stop` after 10 s, Kubernetes after
+//! 30 s and systemd after 90 s. A shutdown continues while it makes progress, but gives up before systemd's limit,
+//! because a killed process cannot report unsaved data. A stalled shutdown gives up before Kubernetes' limit. A warning
+//! is logged before the limit of `docker stop`.
 
 use std::time::Duration;
 
-/// Nothing has moved for so long: the disk hangs. What comes after the brokers takes some seconds more.
+/// Time without progress after which the disk is considered hung. The shutdown steps after the brokers take a few
+/// seconds more.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// However much moves.
+/// Upper limit for the shutdown, even if it is still making progress.
 pub(super) const TOTAL_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// A broker that only opens its store has nothing to save, and may need hours.
+/// Time limit when only recovering brokers remain. They have nothing to save, and recovery may take hours.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The log says what is waited for.
+/// Time after which a warning names the brokers that are still stopping.
 const WARN_AFTER: Duration = Duration::from_secs(7);
 
-/// A stop, and when it last got somewhere. Times are monotonic.
+/// Tracks when a shutdown started and when it last made progress. Times are monotonic.
 #[derive(Debug)]
 pub(crate) struct ShutdownDeadline {
     started_at: Duration,
@@ -27,24 +29,24 @@ pub(crate) struct ShutdownDeadline {
     has_warned: bool,
 }
 
-/// What to do.
+/// The next step of a shutdown that is waiting for brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Look again.
+    /// Keep waiting.
     Wait,
-    /// Say who is waited for, and look again.
+    /// Log the brokers that are still stopping, then keep waiting.
     Warn,
-    /// End without them.
+    /// Stop waiting and abandon the remaining brokers.
     GiveUp,
 }
 
 impl ShutdownDeadline {
-    /// Begins; `moves` is a count that grows with whatever gets done.
+    /// Starts the deadline. `progress` is a counter that increases whenever work completes.
     pub(crate) fn new(now: Duration, progress: u64) -> ShutdownDeadline {
         ShutdownDeadline { started_at: now, last_progress_at: now, progress, has_warned: false }
     }
 
-    /// Looks at the count; `saves` tells whether any of the brokers left has something to save.
+    /// Decides the next step from the `progress` counter. `is_saving` is true if any remaining broker has data to save.
     pub(crate) fn check(&mut self, now: Duration, progress: u64, is_saving: bool) -> Action {
         if progress != self.progress {
             (self.progress, self.last_progress_at) = (progress, now);
@@ -65,7 +67,8 @@ impl ShutdownDeadline {
 mod tests {
     use super::*;
 
-    /// Looks at these seconds, with these counts, and says when it gave up.
+    /// Checks once a second, with the counter given by `progress`, and returns the second at which the shutdown gives
+    /// up.
     fn give_up_second(progress: impl Fn(u64) -> u64, is_saving: bool) -> u64 {
         let mut deadline = ShutdownDeadline::new(Duration::from_secs(100), progress(0));
         let mut check = |second: u64| deadline.check(Duration::from_secs(100 + second), progress(second), is_saving);
@@ -74,7 +77,7 @@ mod tests {
 
     #[test]
     fn shutdown_continues_while_it_progresses_up_to_the_total_timeout() {
-        assert_eq!(give_up_second(|_| 0, true), 20, "nothing moves");
+        assert_eq!(give_up_second(|_| 0, true), 20, "no progress");
         assert_eq!(give_up_second(|second| second.min(30), true), 50, "a disk hangs after a while");
         assert_eq!(give_up_second(|second| second / 19, true), 75, "a disk that is slow");
         assert_eq!(give_up_second(|second| second, false), 10, "a recovery");

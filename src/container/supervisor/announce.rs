@@ -1,4 +1,4 @@
-//! From what a broker announces to what the NameServers are to know of it, and what they say to a new one.
+//! Builds a broker's NameServer registration, and checks the NameServers' member list for a master that started empty.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::protocol::ids::BrokerIdentity;
 
 use crate::cluster::registration::{Membership, Registrar, Registration};
 
-/// What the NameServers are to know of a broker.
+/// Builds the registration that is sent to the NameServers for a broker.
 pub(crate) fn registration(config: &config::Broker, started: &StartedBroker, online: bool) -> Registration {
     let announcement: RegistrationInfo = started.registrations.borrow().clone();
     let membership = Membership {
@@ -41,7 +41,8 @@ pub(crate) fn registration(config: &config::Broker, started: &StartedBroker, onl
     }
 }
 
-/// Why a master that began with nothing is not ready yet: others have its name, and it has not said what it makes of that.
+/// Returns the reason why a master that started with an empty store is not ready yet: other brokers have the same
+/// broker name, and it has not finished checking them.
 pub(super) fn peer_check_reason(
     identity: &BrokerIdentity,
     started: &StartedBroker,
@@ -50,5 +51,5 @@ pub(super) fn peer_check_reason(
     let members = registrar.members();
     let has_others = |Members(addresses): &Members| addresses.keys().any(|id| *id != identity.id);
     let is_alone = !started.checks_for_replicas || !members.borrow().get(identity).is_some_and(has_others);
-    (!is_alone).then(|| "began with nothing, and looks at the others of its name".into())
+    (!is_alone).then(|| "started with an empty store and is checking the other brokers with its name".into())
 }

@@ -1,5 +1,8 @@
-//! What people call a broker, and which one they mean. A member of a DLedger group has a name of its own (`n1`), a number in its identity (1), and
-//! for clients the id of its role: 0 while it leads, else its number and one (2).
+//! Broker names shown to operators, and lookup of the broker that an operator's request refers to.
+//!
+//! A member of a DLedger group has three identifiers: its member name (`n1`), the id in its identity (1), and the
+//! broker id that clients see. The last is 0 while the member is the leader, and otherwise its member number plus one
+//! (2).
 
 use crate::config;
 use crate::protocol::ids::BrokerIdentity;
@@ -8,7 +11,7 @@ use crate::protocol::raft::MemberId;
 use super::status::BrokerStatus;
 use crate::container::error::Error;
 
-/// Cluster, name and id, and of a member of a DLedger group its own name.
+/// Returns the cluster, broker name and id, followed by the member name for a member of a DLedger group.
 pub(crate) fn display_name(broker: &config::Broker) -> String {
     format_name(&broker.identity, member(broker))
 }
@@ -17,16 +20,17 @@ pub(crate) fn format_name(identity: &BrokerIdentity, member: Option<MemberId>) -
     member.map_or_else(|| identity.to_string(), |member| format!("{identity} ({member})"))
 }
 
-/// Which member of its DLedger group it is.
+/// Returns the broker's member id in its DLedger group, if it has one.
 pub(crate) fn member(broker: &config::Broker) -> Option<MemberId> {
     broker.dledger.as_ref().map(|dledger| MemberId(dledger.me))
 }
 
-/// The broker that is to be removed. Of several members of one group the number counts, for their ids change with every election; the only one that
-/// is here is meant by its number and by the id that clients see.
+/// Finds the broker that a removal request refers to. If several members of a DLedger group run in this container, only
+/// the id in their identity matches, because the ids that clients see change with every election. A single local member
+/// also matches by the id that clients see.
 ///
 /// # Errors
-/// None of those here is meant.
+/// Returns an error if no broker in this container matches.
 pub(crate) fn find_for_removal(wanted: &BrokerIdentity, here: Vec<BrokerStatus>) -> Result<BrokerStatus, Error> {
     let is_group_member = |broker: &BrokerStatus| {
         broker.identity.cluster == wanted.cluster && broker.identity.name == wanted.name && broker.member.is_some()

@@ -1,18 +1,20 @@
-//! The life of one broker: started, watched, started again, stopped. One task for each broker, the same for every role.
+//! Lifecycle of one broker: start, monitoring, restart and shutdown. Each broker has one task, which is the same for
+//! every role.
 //!
 //! ```text
-//!           ports taken -> store opened -> reception open -> (joining its group) -> registered
+//!           ports bound -> store opened -> startup gate opened -> (pre-online) -> registered
 //! Starting -----------------------------------------------------------------------------> Serving
-//!    ^  \--any step fails--> Failed(reason) <--ended by itself, panic----------------------/  |
-//!    |                          |                                                            | asked to stop
-//!    +------after a pause-------+                                                            v
+//!    ^  \--any step fails--> Failed(reason) <--unexpected exit, panic----------------------/  |
+//!    |                          |                                                            | stop requested
+//!    +------after backoff-------+                                                            v
 //!                                        unregistered -> no more requests -> stopped -> Stopped
 //! ```
 //!
-//! A broker with `enableSlaveActingMaster` says itself when it has joined its group; what it waits for is shown until then, and it is
-//! registered nowhere. It joins once in a run: one that has joined leaves its group only by ending.
+//! A broker with `enableSlaveActingMaster` reports when its pre-online phase is over. Until then it is not registered
+//! with any NameServer, and its status shows what it is waiting for. It goes online once per run and leaves its group
+//! only by stopping.
 //!
-//! Invariant: outside of Starting, Serving and Stopping nothing of the broker is left: no port, no lock, no registration.
+//! Invariant: outside the states Starting, Serving and Stopping, the broker holds no port, lock or registration.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -44,23 +46,26 @@ use crate::container::dledger::group_member::{self, DledgerMember};
 use crate::container::dledger::peers;
 use crate::container::shared::Shared;
 
-/// How often a master is started whose name has another one that lives and is served. The other one may be about to stop, but after a minute
-/// this one stays out: it must not take the name when the other one is away for a moment. One that has less in its log stays out at once.
+/// Maximum number of start attempts for a master while the NameServers route its broker name to another live master.
+///
+/// The other master may be about to stop, so retrying is useful. After about a minute this broker gives up, so that it
+/// cannot take over the name during a brief outage of the other master. A master with a shorter commit log gives up
+/// immediately.
 const DUPLICATE_MASTER_STARTS_MAX: u32 = 6;
 
-/// What is done when the first start fails.
+/// The action to take if a broker's first start fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FirstFailurePolicy {
-    /// Try again: the broker is part of the configuration.
+    /// Retry with backoff. Used for brokers in the configuration file.
     Retry,
-    /// Leave nothing behind: somebody waits for the answer of ADD_BROKER.
+    /// Release everything and stop. Used when a client is waiting for the response to `ADD_BROKER`.
     GiveUp,
 }
 
-/// What a member of a DLedger group says it is, always the newest.
+/// Receives the latest Raft status of a member of a DLedger group.
 type RaftStatusReceiver = watch::Receiver<Option<RaftStatus>>;
 
-/// What others hold of a life.
+/// Handle for observing and stopping a broker's lifecycle task.
 #[derive(Clone)]
 pub(crate) struct LifecycleHandle {
     state: watch::Receiver<State>,
@@ -71,7 +76,8 @@ pub(crate) struct LifecycleHandle {
 }
 
 impl LifecycleHandle {
-    /// Begins; the state can be watched from the first moment on. `others` are the folders of the brokers beside it.
+    /// Spawns the lifecycle task. Its state can be observed immediately. `other_roots` are the store directories of the
+    /// container's other brokers.
     pub(crate) fn spawn(
         shared: &Arc<Shared>,
         config: &Arc<config::Broker>,
@@ -107,32 +113,32 @@ impl LifecycleHandle {
         }
     }
 
-    /// What it is doing now.
+    /// Returns the broker's current state.
     pub(crate) fn state(&self) -> State {
         self.state.borrow().clone()
     }
 
-    /// How often it was started again.
+    /// Returns the number of restarts after a failure.
     pub(crate) fn restarts(&self) -> u64 {
         *self.restarts.borrow()
     }
 
-    /// Where its master is, as far as known; a master knows none.
+    /// Returns the known addresses of the broker's master. They are empty for a master.
     pub(crate) fn upstream(&self) -> Upstream {
         self.upstream.borrow().clone()
     }
 
-    /// What a member of a DLedger group is now; none while it does not serve, and of any other broker.
+    /// Returns the Raft status of a serving DLedger member, and `None` for any other broker.
     pub(crate) fn raft_status(&self) -> Option<RaftStatus> {
         self.raft_status.borrow().as_ref().and_then(|raft_status| *raft_status.borrow())
     }
 
-    /// Waits for the end of the first try and returns what came of it.
+    /// Waits until the first start attempt has finished and returns the resulting state.
     pub(crate) async fn wait_first_start(&self) -> State {
         let mut state = self.state.clone();
         match state.wait_for(State::is_settled).await {
             Ok(state) => state.clone(),
-            // The life ended without a word, which only a panic does.
+            // The lifecycle task ended without publishing a state, which happens only if it panicked.
             Err(_) => State::Failed { reason: "its supervisor panicked, see the log".into(), restart_at: None },
         }
     }
@@ -140,11 +146,11 @@ impl LifecycleHandle {
     /// Waits until the broker serves clients or has failed.
     pub(super) async fn wait_online(&self) {
         let mut state = self.state.clone();
-        // An error says that the life has ended.
+        // An error means that the lifecycle task has ended, so there is nothing left to wait for.
         let _ended = state.wait_for(|state| state.is_settled() && !state.is_joining()).await;
     }
 
-    /// Whether both are doors to one life.
+    /// Returns whether both handles refer to the same lifecycle task.
     pub(crate) fn is_same(&self, other: &LifecycleHandle) -> bool {
         self.state.same_channel(&other.state)
     }
@@ -154,35 +160,35 @@ impl LifecycleHandle {
         self.tasks.cancel();
     }
 
-    /// Stops the broker in order, whatever it is doing, and returns when nothing of it is left.
+    /// Stops the broker gracefully, in any state, and returns when all its resources are released.
     pub(crate) async fn stop(&self) {
         self.tasks.cancel();
         self.tasks.ended().await;
     }
 }
 
-/// Why a broker does not run any more.
+/// The reason why a broker is no longer running.
 enum StopReason {
     Requested,
-    /// Asked too, but it could not save everything.
+    /// The stop was requested, but the broker could not save all its data.
     Unsaved(String),
     Failed(String),
 }
 
-/// A broker that serves, with all that must be taken down again.
+/// A serving broker and the resources that must be released when it stops.
 struct RunningBroker {
     started: StartedBroker,
     ports: BrokerPorts,
-    /// Where the broker learns who is in its group.
+    /// Publishes to the broker the members of its broker group, as reported by the NameServers.
     members: watch::Sender<Option<Members>>,
-    /// Its seat in its DLedger group.
+    /// The broker's membership in its DLedger group, if any.
     dledger_member: Option<DledgerMember>,
 }
 
 struct LifecycleTask {
     shared: Arc<Shared>,
     config: Arc<config::Broker>,
-    /// Folders of the brokers beside it.
+    /// Store directories of the container's other brokers.
     other_roots: Arc<[PathBuf]>,
     owner: Arc<str>,
     tasks: Tasks,
@@ -190,9 +196,9 @@ struct LifecycleTask {
     restarts: watch::Sender<u64>,
     upstream: Arc<watch::Sender<Upstream>>,
     raft_status: watch::Sender<Option<RaftStatusReceiver>>,
-    /// What the NameServers last said of its master.
+    /// The master addresses that the NameServers last reported.
     reported_master: Option<Upstream>,
-    /// How often in a row another master of its name was there.
+    /// Number of consecutive starts that failed because another master had the same broker name.
     duplicate_refusals: u32,
 }
 
@@ -225,7 +231,7 @@ impl LifecycleTask {
         self.state.send_replace(State::Stopped);
     }
 
-    /// Shows the failure and waits; false when there is to be no further start.
+    /// Publishes the failure and waits for the restart backoff. Returns false if the broker is not to be restarted.
     async fn wait_for_restart(&self, restart: &mut RestartBackoff, reason: &str, gives_up: bool) -> bool {
         let now = self.now();
         let Action::StartAt(at) = restart.apply(now, Event::Failed) else { return false };
@@ -245,7 +251,8 @@ impl LifecycleTask {
         }
     }
 
-    /// Ports, store, reception, registration, in this order; takes down what it took when a step fails.
+    /// Binds the ports, opens the store, opens the startup gate and registers, in this order. If a step fails, the
+    /// earlier steps are undone.
     async fn start(&mut self) -> Result<RunningBroker, StopReason> {
         let started_at = self.now();
         let progress = Arc::new(Progress::default());
@@ -317,16 +324,19 @@ impl LifecycleTask {
         let Serving { messages, recovered, .. } = serving;
         let (took_ms, joins) = (serving.took.as_millis(), serving.joining.is_some());
         tracing::info!(broker = %self.owner, messages, recovered, took_ms, joins, "broker started");
-        // A slave whose master is known is ready only when it has caught up.
+        // Look up the master before publishing the state: a slave with a known master is ready only after it has caught
+        // up.
         self.update_upstream();
         self.state.send_replace(State::Serving(serving));
-        // Without acting slaves those of this process come by themselves, also to a master that waits for them.
+        // Without `enableSlaveActingMaster`, local slaves initiate the connection, so they must also find a pre-online
+        // master that is waiting for them.
         let is_offered = !joins || !self.config.group.acting_master;
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_offered);
         Ok(RunningBroker { started, ports, members, dledger_member })
     }
 
-    /// Clients may find it. One whose place another master had opens when it has the place: nobody is to send to it before.
+    /// Opens the startup gate and registers the broker. If the previous start found a duplicate master, the gate opens
+    /// only after the duplicate check has passed, so that no client can send to this broker before then.
     async fn open_to_clients(
         &mut self,
         started: &StartedBroker,
@@ -352,7 +362,7 @@ impl LifecycleTask {
         Ok(())
     }
 
-    /// Until it ends by itself or is asked to; everything is taken down then.
+    /// Runs until the broker exits or a stop is requested, then releases all its resources.
     async fn serve(&mut self, running: RunningBroker) -> StopReason {
         let RunningBroker { mut started, ports, members, mut dledger_member } = running;
         let (mut reported_masters, mut local_masters) =
@@ -361,7 +371,7 @@ impl LifecycleTask {
         let mut groups = self.shared.registrar.members();
         let mut duplicates = self.shared.registrar.duplicate_masters();
         let mut local_links = self.shared.dledger_transport.local_links();
-        // What has changed while the broker started.
+        // Process any changes that happened while the broker was starting.
         started.raft_status.mark_changed();
         started.is_following.mark_changed();
         local_links.mark_changed();
@@ -372,14 +382,15 @@ impl LifecycleTask {
                 biased;
                 () = self.tasks.cancelled() => break None,
                 ended = &mut started.join_handle => break Some(
-                    failure_reason(ended).unwrap_or_else(|| "it stopped although nobody asked it to".to_owned())
+                    failure_reason(ended).unwrap_or_else(|| "the broker stopped unexpectedly".to_owned())
                 ),
                 Ok(()) = started.registrations.changed() => {
-                    if let Some(member_life) = &mut dledger_member {
+                    if let Some(member) = &mut dledger_member {
                         let config = Arc::clone(&started.registrations.borrow().config);
-                        member_life.update_peers(&self.shared.env, &config).await;
+                        member.update_peers(&self.shared.env, &config).await;
                     }
-                    // A member of a DLedger group that has no role yet is not registered (Java: `DLedgerRoleChangeHandler`).
+                    // A member of a DLedger group that has no role yet is not registered (Java:
+                    // `DLedgerRoleChangeHandler`).
                     if online || self.config.group.acting_master {
                         self.shared.registrar.update(registration(&self.config, &started, online)).await;
                     }
@@ -391,14 +402,15 @@ impl LifecycleTask {
                 Ok(()) = started.raft_status.changed(), if dledger_member.is_some() => {
                     self.raft_status.send_replace(Some(started.raft_status.clone()));
                     match online {
-                        // It stays registered, and says what it waits for.
+                        // A member that loses its leader stays registered; only its status shows what it is waiting
+                        // for.
                         true => self.publish_pre_online_reason(pre_online_reason(&started)),
                         false => online = self.try_go_online(&started).await,
                     }
                 }
                 Ok(()) = local_links.changed() => {
-                    if let Some(member_life) = &dledger_member {
-                        member_life.refresh_local_links();
+                    if let Some(member) = &dledger_member {
+                        member.refresh_local_links();
                     }
                 }
                 Ok(()) = groups.changed() => {
@@ -414,7 +426,7 @@ impl LifecycleTask {
                 },
                 Ok(()) = reported_masters.changed() => self.update_upstream(),
                 Ok(()) = local_masters.changed() => self.update_upstream(),
-                // By the broker, when a master has spoken to it.
+                // The broker itself changes `upstream` when a master contacts it.
                 Ok(()) = found.changed() => self.update_upstream(),
             }
         };
@@ -426,8 +438,9 @@ impl LifecycleTask {
         }
     }
 
-    /// Why it may not serve, if a NameServer has found another master of its name; that was so `before` times in a row. A DLedger group settles by
-    /// itself who leads.
+    /// Returns the reason why the broker must not serve if a NameServer has reported another master with its name.
+    /// `before` is the number of consecutive earlier refusals. Brokers with an elected role are exempt, because the
+    /// election decides which one is master.
     fn duplicate_master_error(&mut self, before: u32) -> Option<String> {
         let duplicates = self.shared.registrar.duplicate_masters();
         let duplicate = duplicates.borrow().get(&self.config.identity).cloned();
@@ -449,12 +462,13 @@ impl LifecycleTask {
         }
     }
 
-    /// Should it start again, what was changed while it ran stays in force.
+    /// Keeps the configuration changes made at runtime, so that they survive a restart of the broker.
     fn keep_settings(&mut self, started: &StartedBroker) {
         self.config = Arc::clone(&started.registrations.borrow().config);
     }
 
-    /// It serves nobody any more.
+    /// Unregisters the broker, closes its ports and stops it. `failed` is the failure reason, or `None` for a requested
+    /// stop.
     async fn shut_down(
         &self,
         failed: Option<String>,
@@ -472,20 +486,22 @@ impl LifecycleTask {
             None => {
                 started.handle.hand_over().await;
                 self.shared.registrar.remove(&self.config.identity).await;
-                // Closing begins before stopping: what is accepted is answered, nothing new is read.
+                // Start closing the ports before stopping the broker, so that accepted requests get a response and no
+                // new ones are read.
                 tokio::join!(ports.close(), started.handle.stop());
                 stop_replication.await;
                 StopReason::Requested
             }
             Some(reason) => {
-                // At once, not after the NameServers: clients must not wait for one that does not answer.
+                // Close the ports without waiting for the NameServers, so that clients do not wait on a failed broker.
                 tokio::join!(ports.close(), self.shared.registrar.remove(&self.config.identity), stop_replication);
                 StopReason::Failed(reason)
             }
         }
     }
 
-    /// The broker has joined its group, or waits for something else now; returns whether it has joined.
+    /// Registers the broker if its pre-online phase is over, and otherwise publishes what it is waiting for. Returns
+    /// whether it is online.
     async fn try_go_online(&self, started: &StartedBroker) -> bool {
         let joining = pre_online_reason(started);
         let online = joining.is_none();
@@ -498,7 +514,7 @@ impl LifecycleTask {
         online
     }
 
-    /// That its log and another one's differ, or no more.
+    /// Publishes whether the broker's commit log has diverged from that of its master or a slave.
     fn publish_divergence(&self, started: &StartedBroker) {
         let divergence = match &*started.presence.borrow() {
             Presence::Diverged { reason } => Some(Arc::from(reason.as_str())),
@@ -513,7 +529,7 @@ impl LifecycleTask {
         });
     }
 
-    /// What it waits for, or nothing.
+    /// Publishes what the broker is waiting for before it goes online, or `None` if it is online.
     fn publish_pre_online_reason(&self, joining: Option<Arc<str>>) {
         self.state.send_if_modified(|state| match state {
             State::Serving(serving) if serving.joining != joining => {
@@ -528,11 +544,12 @@ impl LifecycleTask {
         self.state.borrow().is_ready()
     }
 
-    /// Tells the broker when there is news of its master.
+    /// Recomputes the addresses of the broker's master and notifies the broker if they have changed.
     fn update_upstream(&mut self) {
         let local_master = self.shared.masters.master_of(&self.config);
         let reported_master = self.shared.registrar.masters().borrow().get(&self.config.identity).cloned();
-        // In a group whose slaves act as master the master speaks itself; what NameServers repeat is older than that.
+        // With `enableSlaveActingMaster`, the master contacts its slaves directly. An unchanged NameServer report is
+        // older than that contact and must not override it.
         let is_new = reported_master != self.reported_master || !self.config.group.acting_master;
         self.reported_master.clone_from(&reported_master);
         let new_report = reported_master.filter(|_| is_new);
@@ -544,7 +561,7 @@ impl LifecycleTask {
         });
     }
 
-    /// The port where slaves connect.
+    /// Binds the HA port, to which slaves connect.
     fn ha_listener(&self) -> Result<TcpListener, dispatch::Error> {
         let address = SocketAddr::new(self.shared.bind, self.config.ports.ha);
         match remoting::bind(address, BACKLOG) {
@@ -558,7 +575,7 @@ impl LifecycleTask {
     }
 }
 
-/// What went wrong with a broker that has ended.
+/// Returns the failure reason of a broker task that has ended, or `None` if it stopped cleanly.
 fn failure_reason(ended: Result<Result<Exit, Panicked>, JoinError>) -> Option<String> {
     match ended {
         Ok(Ok(Exit::Stopped)) => None,
@@ -568,7 +585,7 @@ fn failure_reason(ended: Result<Result<Exit, Panicked>, JoinError>) -> Option<St
     }
 }
 
-/// The broker has ended: its links do, and then the other members of its DLedger group hear of it.
+/// Stops the replication links of a stopped broker, then notifies the other members of its DLedger group.
 async fn stop_replication(started: &StartedBroker, dledger_member: Option<&DledgerMember>) {
     stop_links(&started.replication_tasks).await;
     if let Some(dledger_member) = dledger_member {
@@ -576,13 +593,13 @@ async fn stop_replication(started: &StartedBroker, dledger_member: Option<&Dledg
     }
 }
 
-/// Ends a broker's links; its port for the log is free then.
+/// Stops a broker's replication links, which also frees its HA port.
 async fn stop_links(links: &Tasks) {
     links.cancel();
     links.ended().await;
 }
 
-/// Wakes the broker only when there is something new.
+/// Publishes the group's members, waking the broker only if they have changed.
 fn publish_members(members: &watch::Sender<Option<Members>>, known: Option<Members>) {
     members.send_if_modified(|members| {
         let changed = *members != known;
@@ -591,7 +608,7 @@ fn publish_members(members: &watch::Sender<Option<Members>>, known: Option<Membe
     });
 }
 
-/// What a broker waits for before it takes part in its group; `None` when it does.
+/// Returns what a broker is waiting for before it can go online, or `None` if it is not waiting.
 fn pre_online_reason(started: &StartedBroker) -> Option<Arc<str>> {
     match &*started.presence.borrow() {
         Presence::PreOnline { waits_for: pre_online_reason } => Some(pre_online_reason.as_str().into()),

@@ -44,16 +44,17 @@ use lifecycle::{FirstFailurePolicy, LifecycleHandle};
 use status::{BrokerStatus, State};
 use store_dirs::store_roots;
 
-/// How long a start waits for brokers that join their groups.
+/// Maximum time that startup waits for pre-online brokers to go online.
 const PRE_ONLINE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a stop looks whether it still gets somewhere.
+/// Interval at which a shutdown checks its progress.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Others who take requests: the container itself and its NameServer.
+/// Services besides the brokers that need a share of the request budget: the container's admin service and the
+/// NameServer.
 const NON_BROKER_SERVICES: usize = 2;
 
-/// The brokers of a container. Cloning is cheap; clones are the same.
+/// Manages the brokers of a container. Clones are cheap and share their state.
 #[derive(Clone)]
 pub struct Supervisor {
     shared: Arc<Shared>,
@@ -64,7 +65,7 @@ pub struct Supervisor {
 #[derive(Default)]
 struct BrokerTable {
     brokers: BTreeMap<BrokerIdentity, BrokerEntry>,
-    /// Nothing is added any more.
+    /// Set when the shutdown begins; no broker can be added afterwards.
     stopping: bool,
 }
 
@@ -78,7 +79,7 @@ impl Supervisor {
         Supervisor { shared, config, table: Arc::default() }
     }
 
-    /// Starts every broker of the configuration, all at once.
+    /// Starts all configured brokers concurrently.
     pub(super) fn start_all(&self) {
         let mut table = self.table();
         for broker in &self.config.brokers {
@@ -87,14 +88,15 @@ impl Supervisor {
         }
     }
 
-    /// Waits until every broker has served or failed once; one that joins its group counts as started after 5 s.
+    /// Waits until the first start attempt of every broker has finished, then up to `PRE_ONLINE_TIMEOUT` for pre-online
+    /// brokers.
     pub(super) async fn wait_first_start(&self) {
         let lifecycles: Vec<LifecycleHandle> =
             self.table().brokers.values().map(|entry| entry.lifecycle.clone()).collect();
         for lifecycle in &lifecycles {
             lifecycle.wait_first_start().await;
         }
-        // Most join within moments, and a table that says so is worth the wait.
+        // Most brokers go online quickly. Waiting briefly lets the startup banner show them as serving.
         let joined = async {
             for lifecycle in &lifecycles {
                 lifecycle.wait_online().await;
@@ -103,10 +105,10 @@ impl Supervisor {
         let _late = tokio::time::timeout(PRE_ONLINE_TIMEOUT, joined).await;
     }
 
-    /// Adds one broker and returns when it serves. When it does not, nothing of it is left.
+    /// Adds a broker and returns when it is serving. If it fails to start, all its resources are released.
     ///
     /// # Errors
-    /// It clashes with what is here, or did not start.
+    /// Returns an error if the broker conflicts with another one in this container or does not start.
     pub async fn add(&self, broker: config::Broker) -> Result<BrokerIdentity, Error> {
         let identity = broker.identity.clone();
         let lifecycle = {
@@ -133,15 +135,15 @@ impl Supervisor {
         }
     }
 
-    /// Stops one broker in order and returns when nothing of it is left.
+    /// Stops a broker gracefully and returns when all its resources are released.
     ///
     /// # Errors
-    /// There is no such broker.
+    /// Returns an error if there is no such broker.
     pub async fn remove(&self, identity: &BrokerIdentity) -> Result<(), Error> {
         self.remove_matching(identity).await.map(drop)
     }
 
-    /// The same of the broker that an operator means; returns which that was.
+    /// Removes the broker that an operator's request refers to (see `find_for_removal`) and returns its last status.
     pub(super) async fn remove_matching(&self, wanted: &BrokerIdentity) -> Result<BrokerStatus, Error> {
         let removed = display_name::find_for_removal(wanted, self.brokers())?;
         self.remove_one(&removed.identity).await?;
@@ -156,7 +158,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Takes a life that has ended out of the table; another one may have begun under its identity.
+    /// Removes the entry of an ended lifecycle task, unless a new broker with the same identity has replaced it.
     fn remove_entry(&self, identity: &BrokerIdentity, lifecycle: &LifecycleHandle) {
         let mut table = self.table();
         if table.brokers.get(identity).is_some_and(|entry| entry.lifecycle.is_same(lifecycle)) {
@@ -164,8 +166,11 @@ impl Supervisor {
         }
     }
 
-    /// Stops all brokers, at the same time, each in order; nothing is added any more. A broker that is still opening its store
-    /// when patience is over is left to the end of the process, which recovery stands like any crash. Returns what was not saved.
+    /// Stops all brokers gracefully and concurrently, and rejects further additions. Returns one line for each broker
+    /// whose data was not saved.
+    ///
+    /// A broker that is still opening its store at the shutdown deadline is abandoned. The next recovery treats that
+    /// like any crash.
     pub(super) async fn stop_all(&self) -> Vec<String> {
         let lifecycles: Vec<LifecycleHandle> = {
             let mut table = self.table();
@@ -190,17 +195,17 @@ impl Supervisor {
             State::Stopped => None,
             State::Failed { reason, .. } => Some(format!("{}: {reason}", broker.identity)),
             State::Starting { .. } => {
-                tracing::warn!(broker = %broker.identity, "left behind by the shutdown while it opened its store");
+                tracing::warn!(broker = %broker.identity, "shutdown abandoned a broker that was still opening its store");
                 None
             }
             State::Serving(_) | State::Stopping => {
-                Some(format!("{}: its disk has not done its work within {} s", broker.identity, waited.as_secs()))
+                Some(format!("{}: its disk did not finish writing within {} s", broker.identity, waited.as_secs()))
             }
         };
         self.brokers().into_iter().filter_map(unsaved).collect()
     }
 
-    /// Ends when it is no use to wait longer for brokers that stop.
+    /// Returns when the shutdown deadline has expired. Logs a warning if the shutdown is slow.
     async fn wait_for_deadline(&self, started_at: Duration) {
         let Env { clock, pool, .. } = &self.shared.env;
         let mut deadline = ShutdownDeadline::new(started_at, pool.completed_jobs());
@@ -212,19 +217,19 @@ impl Supervisor {
                 Action::Wait => {}
                 Action::Warn => {
                     let brokers = remaining.iter().map(BrokerStatus::display_name).collect::<Vec<_>>().join(", ");
-                    tracing::warn!(brokers, "still being saved: whoever stops this process should not kill it yet");
+                    tracing::warn!(brokers, "brokers are still saving their data; do not kill this process yet");
                 }
                 Action::GiveUp => return,
             }
         }
     }
 
-    /// What the clock of its brokers says.
+    /// Returns the monotonic time of the brokers' clock.
     pub(super) fn now(&self) -> Duration {
         self.shared.env.clock.monotonic()
     }
 
-    /// Every broker with what it is doing, in the order of identities.
+    /// Returns the status of every broker, ordered by identity.
     #[must_use]
     pub fn brokers(&self) -> Vec<BrokerStatus> {
         let status = |entry: &BrokerEntry| BrokerStatus {
@@ -259,7 +264,8 @@ impl Supervisor {
         lifecycle
     }
 
-    /// Shares out what the process has between so many brokers; returns how many files the store of one may keep open.
+    /// Divides file descriptors and the request budget among `brokers` brokers. Returns the open file limit for one
+    /// store.
     fn allocate_resources(&self, brokers: usize) -> usize {
         let connections = self.config.container.limits.connections;
         let descriptors = fd_budget::allocate(fd_budget::limit(), brokers, connections);

@@ -1,17 +1,18 @@
-//! The two ports of one broker, and the reception between them and whatever broker is behind.
+//! The two client ports of a broker, and the startup gate between them and the broker.
 //!
 //! ```text
 //! listenPort ------\
-//!                   admission --> reception --> broker (once it serves)
-//! listenPort - 2 --/                \----> SYSTEM_BUSY with the reason (before)
+//!                   admission --> startup gate --> broker (once it is serving)
+//! listenPort - 2 --/                   \----> SYSTEM_BUSY with the reason (until then)
 //! ```
 //!
-//! Ports are taken before the store is recovered: a taken port shows at once, and clients of a broker that recovers are told
-//! so instead of being refused. When a broker ends its ports close, so clients go elsewhere and come back with fresh state.
+//! The ports are bound before store recovery. A port conflict is therefore detected immediately, and clients of a
+//! recovering broker get an explanation instead of a refused connection. When a broker stops, its ports close, so
+//! clients fail over and later reconnect with fresh state.
 //!
-//! A NameServer tells a broker by a request to its port that its group has changed (905). The reception takes that and has all NameServers
-//! asked who is there: a push may be late, lost or made up, so it says no more than that it is time to ask. A master registers again, and hears
-//! when another one of its name is served.
+//! A NameServer sends `NOTIFY_MIN_BROKER_ID_CHANGE` (905) when the broker's group changes. The gate handles it by
+//! having the registrar query all NameServers for the members. The notification may be late, lost or forged, so its
+//! content is ignored. A master also registers again, and so learns whether its name is routed to another master.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -30,12 +31,12 @@ use crate::store::Progress;
 use super::status::describe_recovery;
 use crate::cluster::registration::Registrar;
 
-/// The service of a broker's ports.
+/// Handles requests on a broker's ports: responds with `SYSTEM_BUSY` until the broker has started, then forwards them.
 pub(crate) struct StartupGate {
     identity: BrokerIdentity,
     progress: Arc<Progress>,
     broker: OnceLock<broker::Handle>,
-    /// Asks who is in the group.
+    /// Queries the NameServers for the members of the broker's group.
     registrar: Registrar,
 }
 
@@ -49,10 +50,10 @@ impl StartupGate {
         })
     }
 
-    /// From now on requests go to the broker.
+    /// Starts forwarding requests to the broker.
     pub(crate) fn open(&self, handle: broker::Handle) {
         let opened = self.broker.set(handle).is_ok();
-        assert!(opened, "a reception opens once");
+        assert!(opened, "a startup gate opens only once");
     }
 }
 
@@ -91,7 +92,7 @@ pub(crate) struct BrokerPorts {
 }
 
 impl BrokerPorts {
-    /// Takes both ports or none.
+    /// Binds both ports. If one fails, neither stays bound.
     pub(crate) fn open(
         dispatch: &Dispatch,
         bind: std::net::IpAddr,
@@ -118,14 +119,15 @@ impl BrokerPorts {
         [Arc::clone(self.main.counters()), Arc::clone(self.fast.counters())]
     }
 
-    /// Stops accepting and reading at once; returns when answers in flight are out and the ports are free again.
+    /// Stops accepting and reading immediately. Returns when pending responses have been sent and the ports are free.
     pub(crate) async fn close(self) {
         tokio::join!(self.main.close(), self.fast.close());
     }
 }
 
-/// `[broker.limits]` by lane: half of the bytes for sends, a quarter each for fetches and the rest. Held long polls do not
-/// count as requests that wait for work, so the fetch lane has Java's own limit (`pullThreadPoolQueueCapacity`).
+/// Divides `[broker.limits]` among the lanes: half of the bytes for sends, and a quarter each for fetches and control
+/// requests. Suspended long polls are not waiting for work, so the fetch lane uses Java's higher request limit
+/// (`pullThreadPoolQueueCapacity`).
 fn admission_limits(config: &config::Broker) -> AdmissionLimits {
     let requests = config.limits.inflight_requests;
     let bytes = config.limits.inflight_bytes;

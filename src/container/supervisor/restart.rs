@@ -1,46 +1,46 @@
-//! When a broker that failed is started again: pure.
+//! Restart backoff for a failed broker. This module does no I/O.
 //!
 //! ```text
 //! failed --1 s--> start --failed--> 2 s, 4 s, .. 60 s, 60 s, ...
-//!                   \---serves for HEALTHY---> the next failure begins at 1 s again
+//!                   \---serves for HEALTHY_UPTIME---> the backoff resets to 1 s
 //! ```
 //!
-//! There is no last try: what is wrong is mostly outside (a disk that is full, a port that is taken), and an operator who
-//! mends it must not have to know this process too. A stuck broker costs one start a minute.
+//! Retries never end. The cause is usually external, such as a full disk or a port in use, and an operator who fixes it
+//! should not also have to restart this process. A broker that keeps failing costs one start attempt per minute.
 
 use std::time::Duration;
 
-/// Pause after the first failure.
+/// Delay after the first failure.
 pub const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
-/// Longest pause.
+/// Maximum delay between start attempts.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// A broker that served this long was well; its next failure is a first one.
+/// Uptime after which a broker counts as healthy and its backoff resets.
 pub const HEALTHY_UPTIME: Duration = Duration::from_secs(60);
 
-/// What is remembered of one broker. Times are monotonic.
+/// The backoff state of one broker. Times are monotonic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestartBackoff {
     failures: u32,
     serving_since: Option<Duration>,
 }
 
-/// What happened to the broker.
+/// A change in the broker's state that affects the backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// It serves.
+    /// The broker has started serving.
     Started,
-    /// It did not start, or ended by itself.
+    /// The broker failed to start or exited unexpectedly.
     Failed,
 }
 
-/// What to do.
+/// The action that the lifecycle task takes after an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Nothing.
+    /// No action is needed.
     None,
-    /// Start it again at this time.
+    /// Restart the broker at this time.
     StartAt(Duration),
 }
 
@@ -69,7 +69,7 @@ impl RestartBackoff {
 mod tests {
     use super::*;
 
-    /// Applies events at seconds and compares the pauses, in seconds, that failures brought.
+    /// Applies each event at its second and checks the resulting restart delays, in seconds.
     fn check(events: &[(u64, Event)], expected: &[u64]) {
         let mut restart = RestartBackoff::default();
         let mut delays = Vec::new();

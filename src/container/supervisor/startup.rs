@@ -1,7 +1,7 @@
 //! Startup of one broker: resolves its host names, checks its directories, recovers its store and starts its services.
 //!
-//! `brokerIP1` and `brokerIP2` may be host names. Clients and slaves are given the names. The IP address, which is stored
-//! in every message, is resolved again at each start because the address behind a name can change.
+//! `brokerIP1` and `brokerIP2` may be host names. Clients and slaves are given the names. The IP address, which is
+//! stored in every message, is resolved again at each start because the address behind a name can change.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use crate::store::Progress;
 
 use super::store_dirs::check_empty_store;
 
-/// Starts the broker in a task of its own, so that a panic on the way is one of its failures and not its supervisor's.
+/// Starts the broker in a separate task, so that a panic during startup fails the broker and not its lifecycle task.
 pub(super) async fn start_broker(
     env: &Env,
     owner: &Arc<str>,
@@ -40,10 +40,10 @@ pub(super) async fn start_broker(
     }
 }
 
-/// The broker with the addresses that its host names have now.
+/// Returns the broker's configuration with its host names resolved to their current addresses.
 ///
 /// # Errors
-/// Which name has none; the broker is started again later, as after any failure.
+/// Returns a message with the name that could not be resolved. The broker is retried later, as after any failure.
 pub(super) async fn resolve_hosts(broker: &Arc<config::Broker>) -> Result<Arc<config::Broker>, String> {
     let Addresses { client, ha } = broker.addresses;
     let [client_name, ha_name] = broker.host_names();
@@ -56,7 +56,7 @@ pub(super) async fn resolve_hosts(broker: &Arc<config::Broker>) -> Result<Arc<co
     Ok(Arc::new(broker.with_addresses(Addresses { client, ha })))
 }
 
-/// IPv4 goes first: older clients know nothing else.
+/// Resolves `name`, or returns `configured` if there is none. Prefers IPv4, because older clients do not support IPv6.
 async fn resolve(key: &str, name: Option<&str>, configured: IpAddr) -> Result<IpAddr, String> {
     let Some(name) = name else { return Ok(configured) };
     let found = lookup_host((name, 0)).await.map_err(|error| format!("{key} = {name} has no address: {error}"))?;
@@ -80,7 +80,11 @@ mod tests {
         match (resolve_hosts(&broker).await, addresses) {
             (Ok(broker), Ok(expected)) => {
                 assert_eq!([broker.addresses.client, broker.addresses.ha].map(|ip| ip.to_string()), expected);
-                assert_eq!([broker.client_endpoint(), broker.ha_endpoint()], endpoints, "others are told the names");
+                assert_eq!(
+                    [broker.client_endpoint(), broker.ha_endpoint()],
+                    endpoints,
+                    "endpoints keep the host names"
+                );
             }
             (Err(error), Err(expected)) => assert!(error.starts_with(expected), "{error}"),
             (found, _) => panic!("{:?}", found.map(|broker| broker.addresses)),

@@ -1,4 +1,4 @@
-//! What a broker of this container is doing: what /readyz, /brokers, the metrics and the table at start show.
+//! Broker status, as shown by `/readyz`, `/brokers`, the metrics and the startup banner.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,95 +18,98 @@ use crate::store::{Phase, Progress};
 
 use super::display_name;
 
-/// A broker that serves and does nothing for so long hangs: even an idle one looks around once a second.
+/// A serving broker that completes no turn for this long is considered hung. Even an idle broker runs a turn every
+/// second.
 const HANG_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// One broker.
+/// A snapshot of one broker's status.
 #[derive(Clone)]
 pub struct BrokerStatus {
     /// Cluster, name and id.
     pub identity: BrokerIdentity,
-    /// `brokerRole`.
+    /// The configured `brokerRole`.
     pub role: Role,
-    /// Where clients reach it, as far as `brokerIP1` is no host name.
+    /// The address for clients. It is meaningful only if `brokerIP1` is an IP address and not a host name.
     pub address: SocketAddr,
-    /// Where clients are told that they reach it, `host:port`.
+    /// The `host:port` that is advertised to clients.
     pub endpoint: String,
-    /// `storePathRootDir`.
+    /// The store directory, `storePathRootDir`.
     pub store: PathBuf,
-    /// What it is doing.
+    /// The lifecycle state.
     pub state: State,
-    /// How often it was started again.
+    /// Number of restarts after a failure.
     pub restarts: u64,
-    /// Where its master is, for a slave.
+    /// The addresses of a slave's master.
     pub upstream: Upstream,
     /// `dLegerGroup` of a member of a DLedger group.
     pub group: Option<Arc<str>>,
-    /// Its own name there.
+    /// The broker's member id in its DLedger group.
     pub member: Option<MemberId>,
-    /// What that member is now, while it serves.
+    /// The Raft status of a DLedger member while it is serving.
     pub standing: Option<RaftStatus>,
 }
 
-/// What a broker is doing. Times are monotonic, by `env::Clock`.
+/// The lifecycle state of a broker. Times are monotonic and come from `env::Clock`.
 #[derive(Clone)]
 pub enum State {
-    /// Its store is being opened.
+    /// The broker is opening its store.
     Starting {
-        /// How far that is.
+        /// Progress of the store's recovery.
         progress: Arc<Progress>,
     },
-    /// It serves.
+    /// The broker is running.
     Serving(Serving),
-    /// It did not start, or ended by itself.
+    /// The broker failed to start or exited unexpectedly.
     Failed {
-        /// Why.
+        /// The cause of the failure.
         reason: Arc<str>,
-        /// When it is started again; none when it is not.
+        /// Time of the next start attempt, or `None` if there will be none.
         restart_at: Option<Duration>,
     },
-    /// It is being stopped.
+    /// The broker is shutting down.
     Stopping,
-    /// It has ended as it was asked to.
+    /// The broker has stopped on request.
     Stopped,
 }
 
-/// What can be asked of a broker that serves.
+/// Handles and statistics of a running broker.
 #[derive(Clone)]
 pub struct Serving {
-    /// The broker.
+    /// Handle for sending requests to the broker.
     pub handle: broker::Handle,
-    /// Its requests in flight.
+    /// Admission control, which counts the broker's requests in flight.
     pub admission: Arc<Admission>,
-    /// What happens on its ports: listenPort and listenPort - 2.
+    /// Traffic counters of `listenPort` and `listenPort` - 2.
     pub ports: [Arc<Counters>; 2],
-    /// How long opening took.
+    /// Duration of the broker's startup.
     pub took: Duration,
-    /// Messages that its start had to read again, because its last life did not end in order.
+    /// Number of messages that recovery had to re-read because the previous shutdown was not clean.
     pub recovered: u64,
-    /// Messages that it had when it began to serve.
+    /// Number of messages in the store when the broker started serving.
     pub messages: i64,
-    /// What it waits for before it takes part in its group; until then it is registered nowhere and serves no clients.
+    /// The condition that a pre-online broker is waiting for. Until it goes online, it is not registered and serves no
+    /// clients.
     pub joining: Option<Arc<str>>,
-    /// That its log and that of its master or slave differ, and what settles it.
+    /// Set if the commit log has diverged from that of the master or a slave. The text explains how to resolve it.
     pub apart: Option<Arc<str>>,
 }
 
 impl Serving {
-    /// For how long it has answered nobody, if that is too long.
+    /// Returns the time since the broker's last turn if it has reached `HANG_THRESHOLD`.
     fn stall_duration(&self, now: Duration) -> Option<Duration> {
         Some(self.handle.stages().time_since_last_turn(now)).filter(|stall_duration| *stall_duration >= HANG_THRESHOLD)
     }
 }
 
 impl BrokerStatus {
-    /// What people call it.
+    /// Returns the name shown to operators: the identity, plus the member name in a DLedger group.
     #[must_use]
     pub fn display_name(&self) -> String {
         display_name::format_name(&self.identity, self.member)
     }
 
-    /// The id under which clients and `mqadmin clusterList` see it: of a member of a DLedger group that of its role.
+    /// Returns the broker id that clients and `mqadmin clusterList` see. In DLedger and Controller mode it depends on
+    /// the current role.
     #[must_use]
     pub fn id_for_clients(&self) -> BrokerId {
         if let Some(ReplicaStatus { role, id: Some(id), .. }) = self.replica() {
@@ -120,14 +123,14 @@ impl BrokerStatus {
         }
     }
 
-    /// What there is to know besides the word of its state; empty when that says all.
+    /// Returns details that supplement the state's name, or an empty string if there are none.
     #[must_use]
     pub fn detail(&self, now: Duration) -> String {
         match self.state.detail(now) {
             detail if detail.is_empty() => {
                 let replication = self
                     .replication_progress()
-                    .map(|copying| self.replication_detail(&copying))
+                    .map(|progress| self.replication_detail(&progress))
                     .filter(|replication| !replication.is_empty());
                 self.replica()
                     .map(|replica| replica.to_string())
@@ -140,14 +143,17 @@ impl BrokerStatus {
         }
     }
 
-    /// Whether it serves clients, answers, has what the broker has that it copies, unless that one is away, and no slave of it has another log:
-    /// whether another broker may be stopped now, or its disk replaced.
+    /// Returns whether the broker is ready, which means that another broker may now be stopped or have its disk
+    /// replaced.
+    ///
+    /// A ready broker serves clients and is not hung. It has caught up with its master or leader, unless that one is
+    /// unreachable, and no slave's commit log has diverged from its own.
     #[must_use]
     pub fn is_ready(&self, now: Duration) -> bool {
         let lacks_messages = match (self.replication_progress(), self.replication_source()) {
             (None, _) => false,
-            (Some(copying), Some(_)) => copying.is_catching_up(),
-            // A member of a DLedger group that knows no leader cannot tell.
+            (Some(progress), Some(_)) => progress.is_catching_up(),
+            // A DLedger member without a known leader cannot tell whether it lacks messages, so assume that it does.
             (Some(_), None) => self.group.is_some(),
         };
         self.state.is_ready()
@@ -157,7 +163,7 @@ impl BrokerStatus {
             && self.replica().is_none_or(|replica| replica.is_ready())
     }
 
-    /// What it is under its Controller; none without one, and while it does not serve.
+    /// Returns the replica status of a serving broker in Controller mode, and `None` otherwise.
     #[must_use]
     pub fn replica(&self) -> Option<ReplicaStatus> {
         match &self.state {
@@ -166,12 +172,12 @@ impl BrokerStatus {
         }
     }
 
-    /// What its configuration says of its role; `CONTROLLED` while it serves under a Controller.
+    /// Returns the configured role, or `CONTROLLED` while the broker is serving in Controller mode.
     pub(crate) fn configured_role(&self) -> &'static str {
         if self.replica().is_some() { "CONTROLLED" } else { self.role.as_str() }
     }
 
-    /// How far it is as a copy; none of a broker that copies nobody or does not serve.
+    /// Returns the replication progress, or `None` if the broker is not a replica or is not serving.
     #[must_use]
     pub fn replication_progress(&self) -> Option<CatchUpStatus> {
         match &self.state {
@@ -180,7 +186,7 @@ impl BrokerStatus {
         }
     }
 
-    /// Whom it copies, if anybody is known: its master's address, or the leader of its DLedger group.
+    /// Returns the replication source, if known: the master's address or the DLedger leader's member name.
     #[must_use]
     pub fn replication_source(&self) -> Option<String> {
         match &self.group {
@@ -189,22 +195,23 @@ impl BrokerStatus {
         }
     }
 
-    /// Why a copy is ready though it has nobody to copy, or why it is not.
-    fn replication_detail(&self, copying: &CatchUpStatus) -> String {
+    /// Explains why a replica is ready without a reachable source, or why it is not ready. Empty if it has caught up.
+    fn replication_detail(&self, progress: &CatchUpStatus) -> String {
         let kind = if self.group.is_some() { "leader" } else { "master" };
-        let Some(original) = self.replication_source() else { return format!("no {kind} is known") };
-        match (copying.upstream, copying.lag_bytes()) {
-            (UpstreamStatus::Unreachable, _) => format!("its {kind} {original} is away"),
-            _ if copying.has_caught_up => String::new(),
-            (_, Some(behind)) if copying.is_linked => {
-                format!("but lacks {behind} bytes of what its {kind} {original} has")
+        let Some(source) = self.replication_source() else { return format!("no {kind} is known") };
+        match (progress.upstream, progress.lag_bytes()) {
+            (UpstreamStatus::Unreachable, _) => format!("its {kind} {source} is unreachable"),
+            _ if progress.has_caught_up => String::new(),
+            (_, Some(behind)) if progress.is_linked => {
+                format!("but lacks {behind} bytes of what its {kind} {source} has")
             }
-            (_, Some(_)) => format!("but does not follow its {kind} {original}, the log says why"),
-            (_, None) => format!("but does not know yet what its {kind} {original} has"),
+            (_, Some(_)) => format!("but does not follow its {kind} {source}, the log says why"),
+            (_, None) => format!("but does not know yet what its {kind} {source} has"),
         }
     }
 
-    /// Its role now, as tables show it: that of the configuration, or of a member of a DLedger group that of its term.
+    /// Returns the current role for display: the elected role in DLedger or Controller mode, otherwise the configured
+    /// role.
     #[must_use]
     pub fn role_now(&self) -> &'static str {
         if let Some(replica) = self.replica() {
@@ -214,7 +221,7 @@ impl BrokerStatus {
     }
 }
 
-/// What members of DLedger groups are called.
+/// Returns the name of a Raft role, as used in status output and metric labels.
 #[must_use]
 pub fn raft_role_name(role: raft::Role) -> &'static str {
     match role {
@@ -226,10 +233,10 @@ pub fn raft_role_name(role: raft::Role) -> &'static str {
 }
 
 impl State {
-    /// Every word [`State::name`] gives.
+    /// All values that [`State::name`] can return.
     pub const NAMES: [&str; 6] = ["starting", "joining", "serving", "failed", "stopping", "stopped"];
 
-    /// One word.
+    /// Returns the state's name, a single lower-case word.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -242,32 +249,33 @@ impl State {
         }
     }
 
-    /// Whether it serves clients.
+    /// Returns whether the broker serves clients.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         matches!(self, State::Serving(Serving { joining: None, .. }))
     }
 
-    /// Whether it waits for others before it serves.
+    /// Returns whether the broker is pre-online, waiting for other brokers before it serves clients.
     #[must_use]
     pub fn is_joining(&self) -> bool {
         matches!(self, State::Serving(Serving { joining: Some(_), .. }))
     }
 
-    /// Whether the first try has ended, well or not. What a broker that joins waits for may never come, so it counts as started.
+    /// Returns whether the start attempt has finished, successfully or not. A pre-online broker counts as started,
+    /// because it may wait indefinitely.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         !matches!(self, State::Starting { .. })
     }
 
-    /// One that has failed is not started again.
+    /// Clears the restart time of a failed state, so that no restart is displayed.
     pub(crate) fn cancel_restart(&mut self) {
         if let State::Failed { restart_at, .. } = self {
             *restart_at = None;
         }
     }
 
-    /// What there is to know besides the word; empty when the word says all.
+    /// Returns details that supplement the state's name, or an empty string if there are none.
     #[must_use]
     pub fn detail(&self, now: Duration) -> String {
         match self {
@@ -280,27 +288,27 @@ impl State {
             State::Serving(serving) => serving.stall_duration(now).map_or_else(
                 || serving.apart.as_deref().unwrap_or_default().to_owned(),
                 |stall_duration| {
-                    format!("but answers nobody for {} s, its disk probably hangs", stall_duration.as_secs())
+                    format!("but has not responded for {} s, its disk is probably hung", stall_duration.as_secs())
                 },
             ),
             State::Stopping | State::Stopped => String::new(),
         }
     }
 
-    /// Whether its log and that of its master or of a slave differ, or may differ.
+    /// Returns whether the broker's commit log has, or may have, diverged from that of its master or a slave.
     #[must_use]
     pub fn has_diverged(&self) -> bool {
         matches!(self, State::Serving(Serving { apart: Some(_), .. }))
     }
 
-    /// Whether it should serve clients and does not, because it waits for its disk.
+    /// Returns whether the broker is running but has stopped handling requests, typically because its disk is blocked.
     #[must_use]
     pub fn hangs(&self, now: Duration) -> bool {
         matches!(self, State::Serving(serving) if serving.stall_duration(now).is_some())
     }
 }
 
-/// How far opening a store is, in words.
+/// Describes the progress of a store's recovery for operators.
 #[must_use]
 pub fn describe_recovery(progress: &Progress) -> String {
     match progress.phase() {

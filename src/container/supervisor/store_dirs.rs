@@ -1,5 +1,8 @@
-//! The folders of stores beside each other, looked at before any is opened: whether two brokers were given one, whether the log of one is missing, and
-//! whether a broker was given a new one although its messages lie in another, as when a path contains the id and the id has changed.
+//! Checks of the brokers' store directories, made before any store is opened.
+//!
+//! They detect a directory shared by two brokers, a missing commit log, and a broker that was given a new directory
+//! although its messages are in another one. The last happens, for example, when the path contains the broker id and
+//! the id has changed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,10 +16,10 @@ use crate::store::owner::{self, may_open, read_marker};
 
 use crate::container::error::StoreDirError;
 
-/// Most names looked at in one folder.
+/// Maximum number of subdirectories inspected in one directory.
 const DIR_ENTRIES_MAX: usize = 1_000;
 
-/// Whether the brokers of a configuration may have their folders, as far as it can be seen while nothing is opened.
+/// Returns the problems with the configured store directories that can be detected without opening the stores.
 #[must_use]
 pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> {
     let mut problems = Vec::new();
@@ -40,16 +43,19 @@ pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> 
     problems
 }
 
-/// The folders of brokers.
+/// Returns the store root directory of each broker.
 pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>) -> Vec<PathBuf> {
     brokers.map(|broker| broker.store.root.clone()).collect()
 }
 
-/// Whether a broker may begin with an empty store, if it would. A master may not when its folder is not there and another one has messages of its
-/// name that nobody uses; who makes the folder first says that it is meant. Others get from their group what they lack.
+/// Checks whether a broker with an empty store may start.
+///
+/// A master may not if its directory does not exist and an unused directory holds messages of its broker name. An
+/// operator confirms an empty start by creating the directory first. Other roles only log a warning, because they
+/// replicate the missing messages from their group.
 ///
 /// # Errors
-/// [`StoreDirError::Overlooked`].
+/// Returns [`StoreDirError::Overlooked`] if the broker may not start.
 pub(super) fn check_empty_store(
     disk: &dyn Disk,
     broker: &config::Broker,
@@ -92,13 +98,13 @@ fn subdirs(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
     names.into_iter().filter(|entry| entry.is_dir).take(DIR_ENTRIES_MAX).map(|entry| dir.join(entry.name)).collect()
 }
 
-/// Whether two names lead to one folder.
+/// Returns whether two paths refer to the same directory.
 fn is_same_dir(disk: &dyn Disk, one: &Path, other: &Path) -> bool {
     let file_id = |path: &Path| Some((disk.device(path).ok()?, disk.inode(path).ok()?));
     one == other || file_id(one).is_some_and(|found| file_id(other) == Some(found))
 }
 
-/// Whether a log begins with a record, or there are queues.
+/// Returns whether the commit log starts with a record or any consume queue exists.
 fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
     let names = |dir: &Path| disk.list(dir).unwrap_or_default();
     let starts_with_record = |path: PathBuf| {
@@ -111,7 +117,8 @@ fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
         || names(queues).iter().any(|entry| entry.is_dir)
 }
 
-/// Whether a store is that of the broker's name, by its mark, or by the topics that every broker makes for itself where it has none.
+/// Returns whether the store in `dir` belongs to the broker's name. It checks the owner marker or, without one, the
+/// system topics that every broker creates for itself.
 fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
     let identity = broker::owner(broker);
     if let Some(marker) = read_marker(disk, dir) {
@@ -126,7 +133,7 @@ fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
         && has(topic_name::REVIVE_LOG_PREFIX, &identity.cluster)
 }
 
-/// Whether no broker has the store open, here or elsewhere.
+/// Returns whether no broker, in this process or another, has the store open.
 fn is_unlocked(disk: &dyn Disk, dir: &Path) -> bool {
     let locked = disk.lock_shared(&dir.join("lock"));
     !locked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)

@@ -1,4 +1,4 @@
-//! Messages that an acting slave may not store, against brokers of this process.
+//! Tests of message escape: an acting master forwards messages that it may not store to a real master.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,8 +21,7 @@ use crate::protocol::ids::QueueId;
 use crate::remoting::{Client, Limits, Transport};
 use crate::store::NewMessage;
 
-/// A container without the parts that escapes do not need, in which brokers can be started; the first is the slave whose messages
-/// escape, and it is not started.
+/// A minimal container for starting brokers. The first broker is the slave whose messages escape; it is not started.
 pub(super) struct Fixture {
     pub(super) shared: Arc<Shared>,
     pub(super) brokers: Vec<Arc<config::Broker>>,
@@ -33,7 +32,7 @@ fn free_port() -> u16 {
     crate::env::claim_port(&[-2, -1, 0, 1]).unwrap()
 }
 
-/// A broker that keeps its files in `folder`.
+/// Returns the TOML of a broker that keeps its files under `dir`.
 fn broker_toml(dir: &Path, name: &str, port: u16, extra: &str) -> String {
     format!(
         "[[broker]]\nbrokerName = \"{name}\"\nlistenPort = {port}\nbrokerIP1 = \"127.0.0.1\"\n\
@@ -89,7 +88,7 @@ impl Fixture {
         outcome
     }
 
-    /// The end of a queue of the broker at this port.
+    /// Returns the max offset of a queue on the broker at `port`.
     async fn max_offset(&self, port: u16, topic: &str, queue: i32) -> i64 {
         let mut command = Command { code: request::GET_MAX_OFFSET, ..Command::default() };
         command.ext.set("topic", topic);
@@ -116,7 +115,7 @@ async fn local_master_of_the_same_cluster_stores_the_message_and_creates_its_top
     let (foreign, neighbour) = (fixture.brokers[1].ports.main, fixture.brokers[2].ports.main);
     assert_eq!(fixture.escape(message("T", &[("DELAY", "3")])).await, Ok(()));
     assert_eq!((fixture.max_offset(foreign, "T", 2).await, fixture.max_offset(neighbour, "T", 2).await), (0, 1));
-    // It has fewer queues than the message wants.
+    // The message's queue id exceeds the topic's number of queues on the target broker.
     let second = NewMessage { queue: QueueId(99), ..message("T", &[]) };
     assert_eq!(fixture.escape(second).await, Ok(()));
     let mut stored = 0;
@@ -173,7 +172,8 @@ async fn remote_master_stores_the_message_when_remote_escape_is_enabled() {
         fixture.stop().await;
     };
     check("", Err("no other master of DefaultCluster serves in this container"), 0).await;
-    // The topic is nowhere yet: a master that would make it is found by the topic it would inherit from.
+    // The topic does not exist yet, so the route of the default topic is used to find a master that will auto-create
+    // it.
     check("enableRemoteEscape = true", Ok(()), 1).await;
     check("enableRemoteEscape = true", Ok(()), 2).await;
     container.stop().await;

@@ -1,4 +1,4 @@
-//! Clients of a broker in its own process have there what others have, and lose it when they close.
+//! Tests that in-process clients get the same broker state as socket clients, and that it is released when they close.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use crate::remoting::{CallError, Client, Connection, Limits, Request, Service, T
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The codes of what a broker tells its client.
+/// Records the request codes of the notifications that a broker sends to a client.
 #[derive(Default)]
 struct Notifications(Mutex<Vec<i32>>);
 
@@ -54,7 +54,7 @@ fn send(body: &str) -> Command {
     command(request::SEND_MESSAGE_V2, &fields, body.into())
 }
 
-/// Waits at the broker when there is nothing.
+/// Builds a long-polling pull, which the broker suspends if there is no message.
 fn pull(offset: &str) -> Command {
     let position = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("queueOffset", offset)];
     let options = [("maxMsgNums", "32"), ("sysFlag", "6"), ("commitOffset", "0"), ("suspendTimeoutMillis", "3600000")];
@@ -68,22 +68,23 @@ async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> bool)
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "still not: {description}");
+    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until {description}");
 }
 
-async fn held_pulls(world: &Fixture) -> usize {
-    let State::Serving(serving) = world.lifecycles[0].state() else { panic!("the broker serves") };
+async fn held_pulls(fixture: &Fixture) -> usize {
+    let State::Serving(serving) = fixture.lifecycles[0].state() else { panic!("the broker serves") };
     serving.handle.snapshot().await.unwrap().held_pulls
 }
 
-/// A client, by a socket or without, and what it is told.
-async fn connect(world: &Fixture, is_local: bool, from: SocketAddr) -> (Client, Connection, Arc<Notifications>) {
-    let (env, notifications) = (&world.shared.env, Arc::new(Notifications::default()));
+/// Connects a client in-process or over a socket. Returns it with its connection and the notifications that it
+/// receives.
+async fn connect(fixture: &Fixture, is_local: bool, from: SocketAddr) -> (Client, Connection, Arc<Notifications>) {
+    let (env, notifications) = (&fixture.shared.env, Arc::new(Notifications::default()));
     let own = || Transport::new(Limits::default());
-    let transport = if is_local { Arc::clone(world.shared.dispatch.transport()) } else { own() };
+    let transport = if is_local { Arc::clone(fixture.shared.dispatch.transport()) } else { own() };
     let service = Arc::clone(&notifications) as Arc<dyn Service>;
     let client = Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, Some(service.clone()));
-    let address = SocketAddr::from(([127, 0, 0, 1], world.brokers[1].ports.main));
+    let address = SocketAddr::from(([127, 0, 0, 1], fixture.brokers[1].ports.main));
     let connection = match client.open_local(address, from, &service) {
         Some(opened) => opened.unwrap(),
         None => client.connect(&address.to_string()).await.unwrap(),
@@ -92,12 +93,12 @@ async fn connect(world: &Fixture, is_local: bool, from: SocketAddr) -> (Client, 
     (client, connection, notifications)
 }
 
-#[expect(clippy::disallowed_methods, reason = "callers of the test's own, which wait side by side")]
+#[expect(clippy::disallowed_methods, reason = "the test spawns its own concurrent callers")]
 async fn check(is_local: bool) {
     let dir = tempfile::tempdir().unwrap();
-    let world = Fixture::start(dir.path(), "", &[("b", "autoCreateTopicEnable = true")], &[]).await;
-    let (client, staying, notifications) = connect(&world, is_local, "10.1.2.3:4567".parse().unwrap()).await;
-    let (_client, leaving, _notifications) = connect(&world, is_local, "10.1.2.3:4568".parse().unwrap()).await;
+    let fixture = Fixture::start(dir.path(), "", &[("b", "autoCreateTopicEnable = true")], &[]).await;
+    let (client, staying, notifications) = connect(&fixture, is_local, "10.1.2.3:4567".parse().unwrap()).await;
+    let (_client, leaving, _notifications) = connect(&fixture, is_local, "10.1.2.3:4568".parse().unwrap()).await;
     let call = async |connection: &Connection, command: Command| connection.call(command, DEADLINE).await.unwrap();
 
     assert_eq!(call(&staying, send("one")).await.code, response::SUCCESS);
@@ -108,26 +109,26 @@ async fn check(is_local: bool) {
 
     assert_eq!(call(&staying, heartbeat("stays")).await.code, response::SUCCESS);
     assert_eq!(call(&leaving, heartbeat("leaves")).await.code, response::SUCCESS);
-    wait_until("a consumer hears of the other", async || notifications.count() > 0).await;
+    wait_until("a consumer is notified of the other", async || notifications.count() > 0).await;
     let spawn_pull = |connection: &Connection| {
         let connection = connection.clone();
         tokio::spawn(async move { connection.call(pull("1"), DEADLINE).await })
     };
     let (staying_pull, leaving_pull) = (spawn_pull(&staying), spawn_pull(&leaving));
-    wait_until("both wait for a message", async || held_pulls(&world).await == 2).await;
+    wait_until("both wait for a message", async || held_pulls(&fixture).await == 2).await;
     let before = notifications.count();
     leaving.close("test");
     assert!(matches!(leaving_pull.await.unwrap(), Err(CallError::Closed(_))));
-    wait_until("its pull is gone", async || held_pulls(&world).await == 1).await;
-    wait_until("the group is told", async || notifications.count() > before).await;
+    wait_until("its pull is gone", async || held_pulls(&fixture).await == 1).await;
+    wait_until("the group is notified", async || notifications.count() > before).await;
 
-    world.lifecycles[0].stop().await;
+    fixture.lifecycles[0].stop().await;
     let response = staying_pull.await.unwrap().unwrap();
     assert_eq!(response.code, response::PULL_NOT_FOUND);
     wait_until("the broker has closed it", async || staying.is_closed()).await;
     let gone = client.call(&staying.remote().to_string(), send("two"), DEADLINE).await;
     assert!(matches!(gone, Err(CallError::Connect { .. })), "{gone:?}");
-    world.stop().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The container from within.
+//! Tests of the container that need access to its internals.
 
 mod escape;
 mod local_clients;
@@ -7,8 +7,8 @@ use std::path::Path;
 
 use super::*;
 
-/// The limits of the sockets with these lines in `[container.limits]`: connections, then bytes of requests, partial
-/// frames and answers, then frames of one outbox; or what is wrong.
+/// Loads `lines` as `[container.limits]` and checks the error or the transport limits: connections, request bytes,
+/// partial frame bytes, outbound bytes and frames per outbox.
 fn check(lines: &str, expected: Result<(u64, usize, usize, usize, usize), &str>) {
     let text = format!("[container]\n[container.limits]\n{lines}\n[[broker]]\nbrokerName = \"b\"\n");
     let loaded = Config::load(Path::new("container.toml"), text.as_bytes(), &outside());

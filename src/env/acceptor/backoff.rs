@@ -1,20 +1,21 @@
-//! What to do after an error of `accept`, and when to speak of trouble. Pure.
+//! Backoff and log throttling for `accept` errors. Does no I/O.
 
 use std::io;
 use std::time::Duration;
 
 use rustix::io::Errno;
 
-/// Pause after an error of the port; doubles up to the second value until a connection is accepted.
+/// Initial and maximum delay after a listener error. The delay doubles until a connection is accepted.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(320));
 
-/// Errors of single connections that follow each other without a pause. More of them are the port's: somebody forbids every `accept`, for example.
+/// Maximum number of consecutive per-connection errors that are retried without delay. Further ones count as listener
+/// errors, for example from a security policy that denies every `accept`.
 const IMMEDIATE_RETRIES_MAX: u32 = 16;
 
-/// Trouble is over when there was none for so long.
+/// A streak of errors ends after this long without an error.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
-/// Trouble that comes again and again: a line for the first, and one when it is over.
+/// A streak of repeated errors, so that only its first error and its end are logged.
 #[derive(Debug, Default)]
 pub(super) struct ErrorStreak {
     count: u64,
@@ -22,37 +23,37 @@ pub(super) struct ErrorStreak {
 }
 
 impl ErrorStreak {
-    /// Once more; says whether it is the first time.
+    /// Records an error and returns whether it is the first of the streak.
     pub(super) fn record(&mut self, now: Duration) -> bool {
         self.count += 1;
         self.last = now;
         self.count == 1
     }
 
-    /// How often it came, when it is over.
+    /// If the streak has ended, resets it and returns its number of errors.
     pub(super) fn take_if_ended(&mut self, now: Duration) -> Option<u64> {
         let is_over = self.count > 0 && now.saturating_sub(self.last) >= QUIET_PERIOD;
         is_over.then(|| std::mem::take(&mut self.count))
     }
 }
 
-/// The errors of one port.
+/// The backoff state of one listener.
 #[derive(Debug, Default)]
 pub(super) struct AcceptBackoff {
     /// Errors since a connection was accepted.
     consecutive_errors: u32,
     delay: Duration,
     streak: ErrorStreak,
-    /// The error that the series is of.
+    /// The OS error code of the last listener error. A different code is logged again.
     code: Option<i32>,
 }
 
-/// What to do after an error.
+/// The reaction to an `accept` error.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct RetryDecision {
-    /// Before the next `accept`.
+    /// The delay before the next `accept`.
     pub(super) delay: Duration,
-    /// Whether it is worth a line.
+    /// Whether to log the error.
     pub(super) should_log: bool,
 }
 
@@ -68,7 +69,7 @@ impl AcceptBackoff {
         RetryDecision { delay: self.delay, should_log: self.streak.record(now) || is_new_error }
     }
 
-    /// A connection was accepted. Says how many errors there were, when they are over.
+    /// Resets the backoff after a successful `accept`. Returns the number of errors in the streak if it has ended.
     pub(super) fn on_accept(&mut self, now: Duration) -> Option<u64> {
         self.consecutive_errors = 0;
         self.delay = Duration::ZERO;
@@ -76,7 +77,8 @@ impl AcceptBackoff {
     }
 }
 
-/// Whether an error is that of the connection that was to be accepted; it is off the queue then (man 2 accept, "Error handling").
+/// Returns whether the error concerns only the connection being accepted, which has then left the backlog (man 2
+/// accept, "Error handling").
 fn is_connection_error(error: &io::Error) -> bool {
     let connection_errors = [
         [Errno::INTR, Errno::CONNABORTED, Errno::CONNRESET, Errno::CONNREFUSED, Errno::TIMEDOUT],
@@ -90,8 +92,8 @@ fn is_connection_error(error: &io::Error) -> bool {
 mod tests {
     use super::*;
 
-    /// What happens in a port's life, at these milliseconds: an error with the pause and whether a line is due, or a connection with the
-    /// number of errors that are over.
+    /// An event at a time in milliseconds: an error with the expected delay and log decision, or an accepted connection
+    /// with the expected length of the ended streak.
     enum Event {
         Error(u64, Errno, (u64, bool)),
         Accepted(u64, Option<u64>),

@@ -1,4 +1,4 @@
-//! How many connections there may be at once.
+//! Limit on the number of concurrent connections.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,16 +9,16 @@ use super::AcceptError;
 use super::backoff::ErrorStreak;
 use crate::env::{Clock, SystemClock};
 
-/// What becomes of a connection when all places are taken.
+/// The policy for a new connection when the limit is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhenFull {
-    /// It is not accepted before somebody leaves; the kernel keeps it.
+    /// The connection stays in the listen backlog until another one closes.
     Wait,
-    /// It is closed at once, and a line says why to the operator.
+    /// The connection is closed immediately, and this reason is logged.
     Close(&'static str),
 }
 
-/// Places for connections: those of one port, or of all that share them.
+/// A connection limit for one port, or shared by several ports.
 #[derive(Debug)]
 pub struct ConnectionLimit {
     when_full: WhenFull,
@@ -35,25 +35,25 @@ struct State {
 }
 
 impl ConnectionLimit {
-    /// So many, all free.
+    /// Creates a limit of `limit` connections with none in use.
     #[must_use]
     pub fn new(limit: u64, when_full: WhenFull) -> Arc<ConnectionLimit> {
         let state = Mutex::new(State { limit, in_use: 0, refused: ErrorStreak::default() });
         Arc::new(ConnectionLimit { when_full, clock: SystemClock::new(), state, released: Notify::new() })
     }
 
-    /// From now on there are so many. Who has a place keeps it.
+    /// Changes the limit. Existing connections keep their permits.
     pub fn set_limit(&self, limit: u64) {
         self.state().limit = limit;
     }
 
-    /// How many are taken.
+    /// Returns the number of permits in use.
     #[must_use]
     pub fn in_use(&self) -> u64 {
         self.state().in_use
     }
 
-    /// A place, if one is free.
+    /// Takes a permit if one is free.
     #[must_use]
     pub fn try_acquire(self: &Arc<Self>) -> Option<Permit> {
         let mut state = self.state();
@@ -61,21 +61,21 @@ impl ConnectionLimit {
             return None;
         }
         state.in_use += 1;
-        // Not for a single place that is free for a moment.
+        // Report recovery only when an eighth of the permits is free, not when a single one is free for a moment.
         let has_capacity = state.in_use <= state.limit - state.limit / 8;
         let ended_streak = if has_capacity { state.refused.take_if_ended(self.clock.monotonic()) } else { None };
         let limit = state.limit;
         drop(state);
         if let Some(refused) = ended_streak {
-            tracing::info!(refused, limit, "there is room for connections again");
+            tracing::info!(refused, limit, "below the connection limit again, accepting new connections");
         }
         Some(Permit(Arc::clone(self)))
     }
 
-    /// A place for who has come to `owner`, over the network or from within the process.
+    /// Takes a permit for a connection to `owner`, from the network or from within the process.
     ///
     /// # Errors
-    /// [`AcceptError::Refused`] when none is free; a line says so for the first of many.
+    /// [`AcceptError::Refused`] if no permit is free. Only the first refusal of a streak is logged.
     pub fn admit(self: &Arc<Self>, owner: &str, remote: Option<SocketAddr>) -> Result<Permit, AcceptError> {
         if let Some(permit) = self.try_acquire() {
             return Ok(permit);
@@ -91,7 +91,8 @@ impl ConnectionLimit {
         Err(AcceptError::Refused)
     }
 
-    /// The place of a connection that is accepted only when there is one; none where it is looked for afterwards.
+    /// With `WhenFull::Wait`, waits for a permit before `accept`. Otherwise returns `None`, and the permit is taken
+    /// after `accept`.
     pub(super) async fn acquire_before_accept(self: &Arc<Self>) -> Option<Permit> {
         if self.when_full != WhenFull::Wait {
             return None;
@@ -109,14 +110,14 @@ impl ConnectionLimit {
     }
 }
 
-/// A place that is taken until this is dropped.
+/// One connection's slot in a `ConnectionLimit`, released on drop.
 #[derive(Debug)]
 pub struct Permit(Arc<ConnectionLimit>);
 
 impl Drop for Permit {
     fn drop(&mut self) {
         self.0.state().in_use -= 1;
-        // Kept for who looks for a place just now.
+        // `notify_one` stores the notification, so a task that is just about to wait does not miss it.
         self.0.released.notify_one();
     }
 }

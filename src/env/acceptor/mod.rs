@@ -1,14 +1,15 @@
-//! Accepting connections, for every port of the process.
+//! Connection acceptance for every port of the process.
 //!
 //! ```text
-//!  kernel's queue --accept--> connection --> a place (places.rs) --> Arrival: its task holds the place until it ends
-//!                     |                          '--> none is free: closed at once, or not accepted before one is
-//!                     '-----> error ------> trouble.rs (pure): at once again, or after a pause; a line for the first of equal ones
+//!  backlog --accept--> connection --> permit (limit.rs) --> AcceptedConnection, which holds the permit
+//!              |                        '--> none is free: close it, or delay accept until one is
+//!              '-----> error --> backoff.rs: retry at once or after a delay; log the first of equal errors
 //! ```
 //!
-//! What man 2 accept says of errors: those of the network on the connection that is accepted are errors of `accept`, and the connection is off the queue.
-//! With no file descriptor left it stays there, and the next call fails at once too. Tokio's `accept` waits while nobody has come and hands on every
-//! other error, also that of a socket that finds no place in epoll, which it has closed.
+//! According to man 2 accept, network errors on the new connection are reported as errors of `accept`, and that
+//! connection leaves the backlog. When file descriptors run out, the connection stays in the backlog and the next call
+//! also fails immediately. Tokio's `accept` waits while the backlog is empty and returns every other error, including a
+//! failure to register the socket with epoll, in which case it has closed the socket.
 
 mod backoff;
 mod limit;
@@ -27,13 +28,14 @@ use super::mailbox::Receiver;
 use super::{Clock, Stream, SystemClock};
 use backoff::AcceptBackoff;
 
-/// Binds a port; `0` takes a free one. The kernel keeps up to `backlog` connections until they are accepted. Must be called inside the runtime.
+/// Binds a port; `0` takes a free one. The kernel keeps up to `backlog` connections until they are accepted. Must be
+/// called inside the runtime.
 ///
 /// # Errors
-/// What the operating system says: the port is in use, the address is not of this machine, no permission.
+/// The port is in use, the address is not local, or permission is denied.
 pub fn listen(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // As Java: a port can be bound again while connections of its last owner are in TIME_WAIT.
+    // As in Java, allow binding while connections of the previous listener are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
@@ -41,21 +43,21 @@ pub fn listen(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// A connection that has its place.
+/// An accepted connection with its permit.
 #[derive(Debug)]
 pub struct AcceptedConnection {
-    /// Nothing was read of it.
+    /// The connection's stream, from which nothing has been consumed.
     pub stream: Stream,
-    /// Taken until it is dropped.
+    /// Counts the connection against the limit until it is dropped.
     pub permit: Permit,
 }
 
-/// Why there is no connection. All that is to be done about it was done; who counts may count it.
+/// The reason why no connection was accepted. It is already handled and logged, so callers only need it for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcceptError {
     /// `accept` failed.
     Failed,
-    /// No place was free, so the connection was closed.
+    /// The connection limit was reached, so the connection was closed.
     Refused,
 }
 
@@ -67,7 +69,7 @@ pub struct Acceptor {
     limit: Arc<ConnectionLimit>,
     clock: SystemClock,
     backoff: AcceptBackoff,
-    /// Monotonic time before which it does not accept.
+    /// Monotonic time at which the current backoff ends.
     not_before: Duration,
 }
 
@@ -78,13 +80,13 @@ enum Source {
 }
 
 impl Acceptor {
-    /// Accepts on a port of `owner`, who is named in logs.
+    /// Creates an acceptor for a listener. `owner` is the name used in log lines.
     #[must_use]
     pub fn new(port: TcpListener, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
         Acceptor::with_source(Source::Listener(port), owner, limit)
     }
 
-    /// Takes connections that somebody else has accepted, looked at, and left to this one.
+    /// Creates an acceptor for connections that another task has accepted, inspected and handed over.
     #[must_use]
     pub fn from_handoff(connections: Receiver<Stream>, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
         Acceptor::with_source(Source::Handoff(connections), owner, limit)
@@ -102,10 +104,11 @@ impl Acceptor {
         }
     }
 
-    /// The next connection. To cancel it, drop it: no connection is lost by that, and a pause that it was in goes on with the next call.
+    /// Waits for the next connection. Cancel safe: no connection is lost, and an interrupted backoff continues in the
+    /// next call.
     ///
     /// # Errors
-    /// When one was missed; the next call waits as long as it should.
+    /// `accept` failed or the connection was refused. The next call applies any backoff itself.
     pub async fn next(&mut self) -> Result<AcceptedConnection, AcceptError> {
         let remaining = self.not_before.saturating_sub(self.clock.monotonic());
         if !remaining.is_zero() {
@@ -194,12 +197,12 @@ mod tests {
             _ = acceptor.next() => false,
             () = tokio::task::yield_now() => true,
         };
-        assert!(waits, "the second has no place yet");
+        assert!(waits, "the second connection has no permit yet");
         let (second, ()) = tokio::join!(acceptor.next(), async { drop(first) });
         assert_eq!(second.unwrap().stream.remote(), clients[1].local_addr().unwrap());
     }
 
-    /// A socket that does not listen fails whenever it is asked.
+    /// Uses a socket that is not listening, on which every `accept` fails.
     #[tokio::test]
     async fn accept_backoff_survives_cancellation() {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
@@ -214,8 +217,8 @@ mod tests {
             _ = acceptor.next() => false,
             () = tokio::task::yield_now() => true,
         };
-        assert!(is_waiting || acceptor.clock.monotonic() >= until, "it asks again too early");
+        assert!(is_waiting || acceptor.clock.monotonic() >= until, "accept was retried too early");
         assert_eq!(acceptor.next().await.err(), Some(AcceptError::Failed));
-        assert!(acceptor.clock.monotonic() >= until, "the pause was cut short");
+        assert!(acceptor.clock.monotonic() >= until, "the backoff ended early");
     }
 }

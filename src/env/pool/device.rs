@@ -1,17 +1,17 @@
-//! Syncs of one device: those that wait for a thread are served by one.
+//! Group commit of fsyncs per device: fsyncs that wait for a thread are combined into one `syncfs`.
 //!
 //! ```text
-//! broker a: sync --> a free thread syncs its file
-//! broker b: sync --> a free thread syncs its file
-//! broker c: sync --\
-//! broker d: sync ---> wait; the next free thread syncs the file system, once for all of them
-//! broker e: sync --/
+//! broker a: fsync --> a free thread fsyncs its file
+//! broker b: fsync --> a free thread fsyncs its file
+//! broker c: fsync --\
+//! broker d: fsync ---> wait; the next free thread runs one syncfs for all of them
+//! broker e: fsync --/
 //! ```
 //!
 //! Invariants:
-//! - A sync of the file system stands for a file's only if it began after the file's was handed in.
-//! - The kernel tells each failure once to whoever asks through one descriptor. So one sync of the file system runs at a time, and
-//!   after a failure there is none any more: every file is synced by itself and learns of its own.
+//! - A `syncfs` replaces a file's fsync only if it began after that fsync was submitted.
+//! - The kernel reports each failure only once per descriptor. So only one `syncfs` runs at a time, and none runs after
+//!   a failure: every file is then fsynced individually and sees its own errors.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,10 +23,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use super::Job;
 use crate::env::{DeviceId, Disk, Volume};
 
-/// Fewer sync their files side by side: that is as fast, and nobody waits for the pages of others.
+/// Minimum number of waiting fsyncs to combine. Fewer run in parallel, which is as fast and does not wait for other
+/// files' pages.
 const GROUP_SYNC_MIN: usize = 3;
 
-/// What is done when a sync's turn has come. `true`: all that was written before it was handed in is durable already.
+/// Called when an fsync request is served. `true` means that a `syncfs` has already made everything written before its
+/// submission durable; with `false`, the callback must fsync itself.
 pub type SyncCallback = Box<dyn FnOnce(bool) + Send>;
 
 /// The devices in use.
@@ -37,7 +39,7 @@ pub(super) struct Devices {
 }
 
 impl Devices {
-    /// The device of a path. What is written from now on its syncs cover.
+    /// Returns the device of a path. Its syncs cover everything written from now on.
     pub(super) fn open(&self, disk: &dyn Disk, path: &Path) -> io::Result<Arc<Device>> {
         let id = disk.device(path)?;
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,13 +54,13 @@ impl Devices {
         Ok(device)
     }
 
-    /// Syncs until now, each of a file or of a file system.
+    /// Returns the number of file and file system syncs so far.
     pub(super) fn sync_count(&self) -> u64 {
         self.sync_count.load(Ordering::Relaxed)
     }
 }
 
-/// A file system, and who waits for a sync of it.
+/// A file system and its queue of waiting fsync requests.
 pub struct Device {
     pub(super) id: DeviceId,
     volume: Arc<dyn Volume>,
@@ -70,12 +72,12 @@ pub struct Device {
 struct SyncQueue {
     waiting: BTreeMap<u64, SyncCallback>,
     last_id: u64,
-    /// One sync may stand for many: the file system can, none runs now, and none has failed.
+    /// Whether a `syncfs` may start: the file system supports it, none is running and none has failed.
     can_group_sync: bool,
 }
 
 impl SyncQueue {
-    /// The syncs to serve now that it is this one's turn: none if another has served it.
+    /// Takes the requests to serve together with request `id`. Returns none if an earlier `syncfs` has served it.
     fn take(&mut self, id: u64) -> Vec<SyncCallback> {
         let Some(sync) = self.waiting.remove(&id) else { return Vec::new() };
         if !self.can_group_sync || self.waiting.len() + 1 < GROUP_SYNC_MIN {
@@ -87,7 +89,7 @@ impl SyncQueue {
 }
 
 impl Device {
-    /// A job for the pool that does this sync, or finds it done.
+    /// Queues an fsync request and returns a pool job that serves it, unless another job has done so first.
     pub fn job(self: &Arc<Device>, sync: SyncCallback) -> Job {
         let mut queue = self.queue();
         queue.last_id += 1;
@@ -102,10 +104,16 @@ impl Device {
         self.sync_count.fetch_add(u64::from(!syncs.is_empty()), Ordering::Relaxed);
         let mut durable = false;
         if syncs.len() > 1 {
-            durable = self.volume.sync().inspect_err(|error| tracing::warn!(%error, "sync of a file system")).is_ok();
+            durable = self
+                .volume
+                .sync()
+                .inspect_err(
+                    |error| tracing::warn!(%error, "syncfs failed; files on this device will be fsynced individually"),
+                )
+                .is_ok();
             self.queue().can_group_sync = durable;
         }
-        // Nobody's panic costs another broker its answer.
+        // A panic in one callback must not keep the other brokers' callbacks from running.
         let panics = syncs.into_iter().filter_map(|sync| catch_unwind(AssertUnwindSafe(|| sync(durable))).err());
         if let Some(panic) = panics.collect::<Vec<_>>().pop() {
             resume_unwind(panic);
@@ -117,7 +125,7 @@ impl Device {
     }
 }
 
-/// A job's place among those who wait, given back when the job is dropped without having run.
+/// A job's entry in the sync queue, removed if the job is dropped without running.
 struct SyncTicket {
     device: Arc<Device>,
     id: u64,
@@ -134,7 +142,7 @@ impl Drop for SyncTicket {
 mod tests {
     use super::*;
 
-    /// Counts its syncs, and fails when told to.
+    /// A volume that counts its syncs and can be made to fail.
     #[derive(Default)]
     struct CountingVolume {
         sync_count: AtomicU64,
@@ -154,7 +162,7 @@ mod tests {
         (Arc::clone(&volume), Arc::new(Device { id: DeviceId(1), volume, sync_count: Arc::default(), queue }))
     }
 
-    /// Hands in so many syncs, then gives them their turns: what each was told, in the order of their answers.
+    /// Submits `syncs` requests, runs their jobs, and asserts the order and arguments of the callbacks.
     fn check(device: &Arc<Device>, syncs: usize, expected: &[(usize, bool)]) {
         let results: Arc<Mutex<Vec<(usize, bool)>>> = Arc::default();
         let job = |number: usize| {
@@ -189,10 +197,10 @@ mod tests {
     #[test]
     fn dropped_job_leaves_the_queue_and_a_panic_affects_only_its_job() {
         let (_, device) = device();
-        drop(device.job(Box::new(|_| panic!("it never had a turn"))));
+        drop(device.job(Box::new(|_| panic!("a dropped job must not run"))));
         assert!(device.queue().waiting.is_empty());
         let (sender, results) = crossbeam_channel::bounded(2);
-        let broken = device.job(Box::new(|_| panic!("as a test wants")));
+        let broken = device.job(Box::new(|_| panic!("deliberate test panic")));
         let others = [1, 2].map(|number| {
             let sender = sender.clone();
             device.job(Box::new(move |is_durable| sender.send((number, is_durable)).unwrap()))

@@ -1,15 +1,15 @@
-//! The shared pool of I/O threads: a fixed number for the whole container, whatever the number of brokers.
+//! The shared pool of I/O threads. Its size is fixed for the whole container, regardless of the number of brokers.
 //!
 //! ```text
 //! broker a --share a--> its jobs --\                         /-- thread 1
-//! broker b --share b--> its jobs ---> fair: by weight, by ---+-- thread 2
-//! broker c --share c--> its jobs --/  the time jobs took     \-- ...
+//! broker b --share b--> its jobs ---> fair: by weight and ---+-- thread 2
+//! broker c --share c--> its jobs --/  by thread time used    \-- ...
 //! ```
 //!
-//! A share bounds how many jobs of one broker wait or run at a time. Which job is next is decided by weight and by the thread time that
-//! each share has had (`fair.rs`), and beside others neither a share nor a disk has all threads: one broker's cold reads hold up a neighbour's
-//! sync for no longer than one job takes, and a disk that hangs only its own brokers. Syncs of several brokers that wait for a thread are
-//! served by one (`device.rs`).
+//! A share limits how many jobs of one broker may be queued or running. The next job is chosen by weight and by the
+//! thread time that each share has used (`scheduler.rs`). When there are several shares or disks, none may occupy all
+//! threads. One broker's cold reads therefore delay another's fsync by at most one job, and a hung disk stalls only its
+//! own brokers. Waiting fsyncs of several brokers are combined (`device.rs`).
 
 mod device;
 mod scheduler;
@@ -33,10 +33,10 @@ use super::Disk;
 /// Work for a thread of the pool.
 pub type Job = Box<dyn FnOnce() + Send>;
 
-/// A job with its place in its share; the place is given back when the job has run, panicked or been dropped.
+/// A job with the permit from its share. The permit is released when the job has run, panicked or been dropped.
 struct QueuedJob {
     job: Job,
-    /// `None` when the job itself holds it.
+    /// `None` if the job's closure owns the permit.
     permit: Option<JobPermit>,
 }
 
@@ -44,7 +44,7 @@ struct QueuedJob {
 struct Queue {
     scheduler: Mutex<FairScheduler<QueuedJob>>,
     limit: usize,
-    /// One for each job handed in. A thread that finds nothing to take for it waits for the next.
+    /// Carries one wakeup per submitted job. A thread that finds no eligible job waits for the next wakeup.
     wake: Sender<()>,
     /// Threads that run a job now.
     running: AtomicUsize,
@@ -60,8 +60,8 @@ impl Queue {
     fn run(&self, (share, work): (ShareId, QueuedJob)) {
         let started_at = now();
         self.running.fetch_add(1, Ordering::Relaxed);
-        // A panic in a job must not cost the container a thread; whoever waits for the job sees its answer channel closed and fails
-        // its own broker.
+        // A panic in a job must not kill the thread. The job's caller sees its result channel close and fails its own
+        // broker.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work.job));
         self.running.fetch_sub(1, Ordering::Relaxed);
         self.completed.fetch_add(1, Ordering::Relaxed);
@@ -74,12 +74,13 @@ impl Queue {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is env: how long a job had a thread, which nobody outside sees")]
+#[expect(clippy::disallowed_methods, reason = "measures a job's thread time, which is not visible outside env")]
 fn now() -> Instant {
     Instant::now()
 }
 
-/// The pool; a clone is another handle on the same threads. They end when the last handle and the last share are dropped.
+/// The pool; a clone is another handle on the same threads. They end when the last handle and the last share are
+/// dropped.
 #[derive(Clone)]
 pub struct IoPool {
     queue: Arc<Queue>,
@@ -88,17 +89,17 @@ pub struct IoPool {
 
 /// A job was not taken because the queue or the share is full.
 #[derive(Debug, thiserror::Error)]
-#[error("the I/O pool is full: {waiting} jobs of this broker wait or run, {limit} may")]
+#[error("the I/O pool is full: {waiting} jobs of this broker are queued or running, the limit is {limit}")]
 pub struct PoolFull {
     /// Jobs of the share that wait or run.
     pub waiting: usize,
-    /// Its limit.
+    /// The share's job limit.
     pub limit: usize,
 }
 
 /// A job that was not taken, to be submitted again.
 pub struct RejectedJob {
-    /// Why.
+    /// The reason for the rejection.
     pub full: PoolFull,
     /// The job.
     pub job: Job,
@@ -112,7 +113,7 @@ pub struct PoolShare {
     limit: usize,
 }
 
-/// The share's name in the queue, given back with its last handle.
+/// A share's entry in the scheduler, closed when the share's last handle is dropped.
 struct ShareRegistration {
     queue: Arc<Queue>,
     id: ShareId,
@@ -125,10 +126,10 @@ impl Drop for ShareRegistration {
 }
 
 impl IoPool {
-    /// Starts `threads` threads named `io-0`, `io-1`, ... for at most `queue_limit` jobs that wait.
+    /// Starts `threads` threads named `io-0`, `io-1`, ... with a queue of at most `queue_limit` jobs.
     ///
     /// # Errors
-    /// The kernel's, when a thread cannot be started.
+    /// A thread cannot be spawned.
     pub fn start(threads: usize, queue_limit: usize) -> io::Result<IoPool> {
         let (threads, limit) = (threads.max(1), queue_limit.max(1));
         let (wake, woken) = bounded::<()>(limit);
@@ -152,15 +153,15 @@ impl IoPool {
         }
     }
 
-    /// The device of a path, whose syncs all shares of the pool have in common.
+    /// Returns the device of a path. All shares of the pool use the same sync queue for it.
     ///
     /// # Errors
-    /// The kernel's, when the path cannot be opened.
+    /// The path cannot be opened.
     pub fn device(&self, disk: &dyn Disk, path: &Path) -> io::Result<Arc<Device>> {
         self.devices.open(disk, path)
     }
 
-    /// Syncs of devices until now. One may have served several brokers.
+    /// Returns the number of device syncs so far. One sync may have served several brokers.
     #[must_use]
     pub fn sync_count(&self) -> u64 {
         self.devices.sync_count()
@@ -172,7 +173,7 @@ impl IoPool {
         self.queue.running.load(Ordering::Relaxed)
     }
 
-    /// Jobs that have run until now: while this grows, some disk works.
+    /// Returns the number of finished jobs. While it grows, at least one disk is making progress.
     #[must_use]
     pub fn completed_jobs(&self) -> u64 {
         self.queue.completed.load(Ordering::Relaxed)
@@ -185,11 +186,11 @@ impl IoPool {
     }
 }
 
-/// One thread. It keeps the queue alive only while it runs a job.
+/// The loop of one pool thread. It holds a strong reference to the queue only while it runs jobs.
 fn run_worker(queue: &std::sync::Weak<Queue>, woken: &Receiver<()>) {
     while woken.recv().is_ok() {
         let Some(queue) = queue.upgrade() else { return };
-        // Also what could not be taken when it was handed in, because its share had all the threads it may have.
+        // Drain the queue. This also runs jobs that were skipped earlier because their share was at its thread limit.
         loop {
             let next = queue.scheduler().pop();
             let Some(next) = next else { break };
@@ -226,7 +227,7 @@ impl PoolShare {
             }
             scheduler.push(self.registration.id, work);
         }
-        // Full: as many threads as there are will look anyway.
+        // If the channel is full, enough wakeups are already pending.
         let _full = queue.wake.try_send(());
         Ok(())
     }
@@ -240,16 +241,16 @@ impl PoolShare {
         let permit = self.try_acquire()?;
         let job = Box::new(move || {
             let outcome = job();
-            // Before the answer: who has it may hand in the next job at once and must find the place free.
+            // Release the permit before sending the result, because the caller may submit its next job immediately.
             drop(permit);
-            // The caller may have gone; then nobody wants the result.
+            // The caller may have stopped waiting for the result.
             let _unwanted = sender.send(outcome);
         });
         self.enqueue(QueuedJob { job, permit: None }).map_err(|refused| refused.full)?;
         result.await.map_err(|_| PoolFull { waiting: 0, limit: self.limit })
     }
 
-    /// From now on its jobs are for this disk. Should that hang, it leaves threads to others.
+    /// Assigns the share's jobs to a device, so that threads remain for other devices if this one hangs.
     pub fn set_device(&self, device: &Device) {
         self.registration.queue.scheduler().set_device(self.registration.id, device.id);
     }
@@ -261,7 +262,7 @@ impl PoolShare {
     }
 }
 
-/// Gives the place in the share back, also when the job panics or is dropped unrun.
+/// One job's slot in its share. It is released on drop, even if the job panics or never runs.
 struct JobPermit(Arc<AtomicUsize>);
 
 impl Drop for JobPermit {
@@ -276,7 +277,7 @@ mod tests {
 
     use super::*;
 
-    /// Never a measure of speed.
+    /// Only guards against a hang; it does not test speed.
     const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     #[test]
@@ -304,7 +305,7 @@ mod tests {
         let pool = IoPool::start(1, 10).unwrap();
         let share = pool.share(1, 1);
         let (done, ended) = bounded(1);
-        assert!(share.submit(Box::new(|| panic!("as a test wants"))).is_ok());
+        assert!(share.submit(Box::new(|| panic!("deliberate test panic"))).is_ok());
         let mut job: Job = Box::new(move || done.send(()).unwrap());
         while let Err(refused) = share.submit(job) {
             job = refused.job;

@@ -1,31 +1,31 @@
-//! Whose job is next: pure.
+//! Weighted fair scheduling of the I/O pool's jobs. Does no I/O.
 //!
-//! Every share has a clock that goes on by the thread time its jobs took, divided by its weight; the job of the share whose clock is behind
-//! all others is next (stride scheduling, Waldspurger and Weihl 1995). A share that was idle begins where the others are: it has saved up
-//! nothing.
+//! Every share has a virtual time that advances by its jobs' thread time divided by its weight. The share with the
+//! lowest virtual time runs next (stride scheduling, Waldspurger and Weihl 1995). An idle share resumes at the current
+//! virtual time, so it accumulates no credit.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::env::DeviceId;
 
-/// Nanoseconds of thread time that a job is thought to take until it has run; so many jobs of one share do not begin at one time because none
-/// was charged yet.
+/// Thread time charged in advance when a job starts. Without it, many jobs of one share could start before any is
+/// charged.
 const ESTIMATED_JOB_NANOS: u64 = 100_000;
 
-/// Which share.
+/// Identifies a share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ShareId(u64);
 
 #[derive(Debug)]
 struct ShareQueue<T> {
     weight: u64,
-    /// Its clock: nanoseconds divided by the weight.
+    /// Thread time used in nanoseconds, divided by the weight.
     virtual_time: u64,
     jobs: VecDeque<T>,
     running: usize,
-    /// Where its jobs read and write, once that is known.
+    /// The device that the share's jobs use, once it is known.
     disk: Option<DeviceId>,
-    /// Nobody hands in jobs any more.
+    /// Whether the share's last handle was dropped, so that no more jobs arrive.
     is_closed: bool,
 }
 
@@ -33,9 +33,9 @@ struct ShareQueue<T> {
 #[derive(Debug)]
 pub(super) struct FairScheduler<T> {
     queues: BTreeMap<ShareId, ShareQueue<T>>,
-    /// Those with jobs, by their clocks.
+    /// The shares that have queued jobs, ordered by virtual time.
     ready: BTreeSet<(u64, ShareId)>,
-    /// The clock of the share that was served last.
+    /// The virtual time of the share that was served last.
     virtual_now: u64,
     last_id: u64,
     waiting: usize,
@@ -63,14 +63,14 @@ impl<T> FairScheduler<T> {
         id
     }
 
-    /// Its jobs are for this disk.
+    /// Sets the device that the share's jobs use.
     pub(super) fn set_device(&mut self, id: ShareId, disk: DeviceId) {
         if let Some(queue) = self.queues.get_mut(&id) {
             queue.disk = Some(disk);
         }
     }
 
-    /// Its last jobs are still run.
+    /// Closes a share. Its queued jobs still run.
     pub(super) fn close_share(&mut self, id: ShareId) {
         if let Some(queue) = self.queues.get_mut(&id) {
             queue.is_closed = true;
@@ -92,7 +92,8 @@ impl<T> FairScheduler<T> {
         self.waiting += 1;
     }
 
-    /// The next job. Its share is charged a guess, and the truth by [`FairScheduler::finish_job`].
+    /// Takes the next job and charges its share an estimate. [`FairScheduler::finish_job`] charges the rest of the
+    /// actual time.
     pub(super) fn pop(&mut self) -> Option<(ShareId, T)> {
         let is_eligible =
             |(_, id): &&(u64, ShareId)| self.queues.get(id).is_some_and(|queue| self.has_thread_quota(queue));
@@ -106,8 +107,10 @@ impl<T> FairScheduler<T> {
         Some((id, job))
     }
 
-    /// Beside others no share may have all threads: a job cannot be interrupted, and theirs would wait for one to end. Nor may all shares of a
-    /// disk beside those of another one: it may hang. Of one or two threads none is set aside.
+    /// Returns whether the share may use another thread.
+    ///
+    /// If other shares exist, one share may not occupy all threads, because jobs cannot be preempted. If other disks
+    /// are in use, neither may the shares of one disk, because it may hang. A pool of one or two threads reserves none.
     fn has_thread_quota(&self, queue: &ShareQueue<T>) -> bool {
         let thread_limit = |is_competing: bool| self.threads - usize::from(is_competing && self.threads > 2);
         let is_competing =
@@ -117,7 +120,7 @@ impl<T> FairScheduler<T> {
             && running_on_disk.sum::<usize>() < thread_limit(self.queues.values().any(is_competing))
     }
 
-    /// A job has run for so long.
+    /// Records that a job of the share has finished after `nanos` of thread time.
     pub(super) fn finish_job(&mut self, id: ShareId, nanos: u64) {
         if let Some(queue) = self.queues.get_mut(&id) {
             queue.running -= 1;
@@ -149,7 +152,7 @@ mod tests {
 
     const JOB_NANOS: u64 = 1_000_000;
 
-    /// Shares with these weights and so many jobs each, on one thread: how many jobs of each were among the first `ran`.
+    /// Runs shares, given as (weight, jobs), on one thread and asserts how many of the first `ran` jobs each one had.
     fn check(shares: &[(usize, usize)], ran: usize, expected: &[usize]) {
         let mut scheduler = FairScheduler::new(1);
         let ids: Vec<ShareId> = shares.iter().map(|(weight, _)| scheduler.add_share(*weight)).collect();
@@ -172,7 +175,7 @@ mod tests {
         check(&[(1, 100), (1, 100)], 40, &[20, 20]);
         check(&[(3, 100), (1, 100)], 40, &[30, 10]);
         check(&[(1, 100), (2, 100), (5, 100)], 80, &[10, 20, 50]);
-        // What one does not want the others have.
+        // Time that one share does not use goes to the others.
         check(&[(5, 2), (1, 100)], 40, &[2, 38]);
     }
 
@@ -230,10 +233,10 @@ mod tests {
         scheduler.push(other, 100);
         assert_eq!(scheduler.pop(), Some((other, 100)));
         scheduler.close_share(other);
-        assert_eq!(scheduler.queues.len(), 2, "its last job runs");
+        assert_eq!(scheduler.queues.len(), 2, "a closed share stays while its last job runs");
         scheduler.finish_job(other, 1);
         assert_eq!(scheduler.queues.len(), 1);
-        assert_eq!(scheduler.pop().map(|(id, _)| id), Some(hog), "the third thread is its again");
+        assert_eq!(scheduler.pop().map(|(id, _)| id), Some(hog), "the remaining share may use the third thread again");
     }
 
     #[test]

@@ -1,32 +1,35 @@
-//! Whose task runs: a function of what each share has had and of who waits.
+//! Weighted fair sharing of the runtime's threads between brokers.
 //!
-//! The runtime interrupts nobody and runs tasks in the order they were woken in, so a broker with a hundred busy connections would have a
-//! hundred turns where its neighbour has four. Every share has a clock, as in the I/O pool (`pool/fair.rs`), that goes on by the time its
-//! tasks ran, divided by its weight. A task whose share is ahead of one that has tasks waiting is put off: it goes to the end of the queue.
+//! The runtime does not preempt tasks and runs them in wakeup order, so a broker with 100 busy connections would get
+//! 100 polls for every four of a broker with four. As in the I/O pool (`pool/scheduler.rs`), every share has a virtual
+//! time that advances by its tasks' run time divided by its weight. If a task's share is ahead of a share with waiting
+//! tasks, the task is deferred to the end of the run queue.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 
-/// How far a share may be ahead of one that waits; about what a neighbour waits for at most, beside the tasks that are running.
+/// How far a share may be ahead of a waiting share. This roughly bounds another broker's wait, apart from tasks that
+/// are already running.
 const LEAD_MAX_NANOS: u64 = 500_000;
-/// More than this nobody saves up who wants little. It is more than [`LEAD_MAX_NANOS`], so they come first.
+/// Maximum credit that a lightly loaded share can accumulate. It exceeds [`LEAD_MAX_NANOS`], so such a share runs
+/// first.
 const CREDIT_MAX_NANOS: u64 = 1_000_000;
-/// More than this nobody owes who had a thread while the others wanted none.
+/// Maximum debt that a share can accumulate by running while the others are idle.
 const DEBT_MAX_NANOS: u64 = 10_000_000;
-/// A task that seems to run longer was not running: the kernel had given its processor to somebody else.
+/// Maximum time charged for one poll. A poll that seems longer was descheduled by the kernel.
 const RUN_MAX_NANOS: u64 = 500_000;
-/// A share looks at the clocks of the others so often.
+/// How often a share compares its virtual time with the others'.
 const CHECK_INTERVAL_NANOS: u64 = 100_000;
 
 /// All shares of one runtime.
 #[derive(Debug, Default)]
 pub(super) struct CpuShares {
     all: RwLock<Vec<Weak<CpuShare>>>,
-    /// How many there are: asked at every turn, so without the lock.
+    /// The number of shares. It is read on every poll, so it is kept outside the lock.
     count: AtomicUsize,
 }
 
-/// The tasks of one broker.
+/// The CPU share of one broker's tasks.
 #[derive(Debug)]
 pub(super) struct CpuShare {
     shares: Arc<CpuShares>,
@@ -35,7 +38,7 @@ pub(super) struct CpuShare {
     virtual_time: AtomicU64,
     /// Tasks that were woken and have not run since.
     waiting: AtomicUsize,
-    /// When the clocks are compared again.
+    /// When the virtual times are next compared.
     next_check_at: AtomicU64,
 }
 
@@ -55,7 +58,7 @@ impl CpuShares {
         share
     }
 
-    /// The clock that is behind all others of those that wait beside `share`.
+    /// Returns the lowest virtual time among the other shares that have waiting tasks.
     fn min_time_of_waiting_others(&self, share: &CpuShare) -> Option<u64> {
         let all = self.all.read().unwrap_or_else(PoisonError::into_inner);
         let others = all.iter().filter_map(Weak::upgrade).filter(|other| !std::ptr::eq(&raw const **other, share));
@@ -64,12 +67,12 @@ impl CpuShares {
 }
 
 impl CpuShare {
-    /// A task of it was woken.
+    /// Records that a task of this share was woken.
     pub(super) fn add_waiting(&self) {
         self.waiting.fetch_add(1, Relaxed);
     }
 
-    /// A task that was woken runs, or never will.
+    /// Records that a woken task has started running or was dropped.
     pub(super) fn remove_waiting(&self) {
         self.waiting.fetch_sub(1, Relaxed);
     }
@@ -79,12 +82,13 @@ impl CpuShare {
         self.waiting.load(Relaxed) > 0
     }
 
-    /// Whether there is nobody to share with.
+    /// Returns whether this is the only share.
     pub(super) fn is_alone(&self) -> bool {
         self.shares.count.load(Relaxed) == 1
     }
 
-    /// Whether a task may run at `now`, a time in nanoseconds. If not, it is to ask again after all others of its thread's queue.
+    /// Returns whether a task may run at `now`, in nanoseconds. If not, it must retry after the other tasks in its
+    /// thread's queue.
     pub(super) fn may_run(&self, now: u64) -> bool {
         if now < self.next_check_at.load(Relaxed) {
             return true;
@@ -93,7 +97,7 @@ impl CpuShare {
         if let Some(lowest) = self.shares.min_time_of_waiting_others(self) {
             let clamped = virtual_time.clamp(lowest.saturating_sub(CREDIT_MAX_NANOS), lowest + DEBT_MAX_NANOS);
             if clamped != virtual_time {
-                // What was added meanwhile may be lost.
+                // This may overwrite a concurrent charge, which is acceptable.
                 self.virtual_time.store(clamped, Relaxed);
             }
             if clamped > lowest + LEAD_MAX_NANOS {
@@ -104,7 +108,7 @@ impl CpuShare {
         true
     }
 
-    /// A task has run for so long.
+    /// Charges the share for `nanos` of run time.
     pub(super) fn charge(&self, nanos: u64) {
         self.virtual_time.fetch_add(nanos.min(RUN_MAX_NANOS) / self.weight, Relaxed);
     }
@@ -122,11 +126,11 @@ mod tests {
 
     use super::*;
 
-    /// What putting a task off takes.
+    /// The simulated cost of deferring a task.
     const DEFER_NANOS: u64 = 200;
     const SECOND: u64 = 1_000_000_000;
 
-    /// The tasks of a share: how long each runs, and how long it rests before it wants to run again.
+    /// The tasks of a share: how long each runs, and how long it sleeps between runs.
     #[derive(Clone, Copy)]
     struct Load {
         weight: usize,
@@ -139,7 +143,8 @@ mod tests {
         Load { weight, tasks, run_nanos, sleep_nanos: 0 }
     }
 
-    /// One thread with a queue of tasks for a second: each share's per cent of the time, and the longest wait of its tasks.
+    /// Simulates one thread for a second. Returns each share's percentage of the time and the longest wait of its
+    /// tasks.
     fn run(loads: &[Load]) -> Vec<(u64, u64)> {
         let shares = Arc::new(CpuShares::default());
         let members: Vec<_> = loads.iter().map(|load| shares.add_share(load.weight)).collect();

@@ -1,4 +1,4 @@
-//! Tasks that ask before they run.
+//! A task wrapper that checks the task's CPU share before each poll.
 //!
 //! ```text
 //! woken: counted as waiting ─> polled: may it run? ── yes ─> runs, its share is charged for the time
@@ -6,7 +6,8 @@
 //!                                └─────────────────────────────────────────────────┘
 //! ```
 //!
-//! Every task is known by its alarm, so a thread also knows whether it keeps a task that was woken and has not run ([`is_lifo_slot_occupied`]).
+//! Every wakeup goes through the task's `WakeTracker`, so a thread also knows whether it holds a woken task that has
+//! not run yet ([`is_lifo_slot_occupied`]).
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,7 +20,7 @@ use std::time::Instant;
 
 use super::cpu_shares::CpuShare;
 
-/// A task that runs when it is its share's turn; one that is nobody's always runs.
+/// A task that runs only when its CPU share allows it. A task without a share is never deferred.
 pub(super) struct FairTask<F> {
     task: F,
     schedule: ScheduleState,
@@ -33,27 +34,30 @@ impl<F> FairTask<F> {
 
 struct ScheduleState {
     tracker: Arc<WakeTracker>,
-    /// The alarm, as the task knows it.
+    /// The waker given to the wrapped task. It wakes through `tracker`.
     waker: Waker,
-    /// How many tasks its thread had run when it was put off.
+    /// The thread's `POLL_COUNT` when this task was deferred.
     deferred_at: Option<u64>,
 }
 
 thread_local! {
-    /// Tasks that this thread has run, of all shares.
-    static RAN: Cell<u64> = const { Cell::new(0) };
-    /// The alarm of the task that this thread has woken last, while that has not run; else 0.
+    /// Number of polls that this thread has made of tasks with a CPU share.
+    static POLL_COUNT: Cell<u64> = const { Cell::new(0) };
+    /// Address of the `WakeTracker` of the task that this thread woke last, or 0 once that task has run.
     static LAST_WOKEN: Cell<usize> = const { Cell::new(0) };
-    /// Tasks that have used up the runtime's budget here. It keeps them where no other thread finds them, until this one looks at the sockets.
-    static SPENT: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
+    /// Wakers of the tasks that exhausted tokio's cooperative budget on this thread. Tokio keeps such tasks where no
+    /// other thread can steal them until this thread polls the sockets.
+    static OUT_OF_BUDGET: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// It does so after 61 tasks at the latest, each of which may bring three more.
+/// Bound on `OUT_OF_BUDGET`. Tokio polls the sockets after at most 61 tasks, each of which may run three more from the
+/// LIFO slot.
 const OUT_OF_BUDGET_MAX: usize = 256;
 
-/// Wakes those, for a thread that may not come back soon. Most have run since, and are woken in vain.
+/// Wakes the tasks in `OUT_OF_BUDGET` before this thread blocks. Most have run since and get a harmless spurious
+/// wakeup.
 pub(super) fn wake_out_of_budget_tasks() {
-    while let Some(task) = SPENT.with_borrow_mut(VecDeque::pop_front) {
+    while let Some(task) = OUT_OF_BUDGET.with_borrow_mut(VecDeque::pop_front) {
         task.wake();
     }
 }
@@ -61,7 +65,7 @@ pub(super) fn wake_out_of_budget_tasks() {
 fn poll_task<F: Future + Unpin>(task: &mut F, waker: &Waker) -> Poll<F::Output> {
     let polled = Pin::new(task).poll(&mut Context::from_waker(waker));
     if polled.is_pending() && !tokio::task::coop::has_budget_remaining() {
-        SPENT.with_borrow_mut(|wakers| {
+        OUT_OF_BUDGET.with_borrow_mut(|wakers| {
             wakers.truncate(OUT_OF_BUDGET_MAX);
             wakers.push_front(waker.clone());
         });
@@ -69,13 +73,13 @@ fn poll_task<F: Future + Unpin>(task: &mut F, waker: &Waker) -> Poll<F::Output> 
     polled
 }
 
-/// Whether this thread keeps a task for itself. The runtime puts the task that was woken last where no other thread finds it. A wrong yes is
-/// harmless: the task may have got to another thread since.
+/// Returns whether this thread's LIFO slot may hold a task. Tokio puts the most recently woken task there, where no
+/// other thread can steal it. A false positive, when the task has moved to another thread, is harmless.
 pub(super) fn is_lifo_slot_occupied() -> bool {
     LAST_WOKEN.get() != 0
 }
 
-/// The task that this thread kept is where others find it.
+/// Records that the task in the LIFO slot has moved to a queue from which other threads can steal it.
 pub(super) fn mark_lifo_slot_empty() {
     LAST_WOKEN.set(0);
 }
@@ -83,14 +87,14 @@ pub(super) fn mark_lifo_slot_empty() {
 /// Counts a task among those that wait, from the first time it is woken until it runs.
 struct WakeTracker {
     share: Option<Arc<CpuShare>>,
-    /// It is counted.
+    /// Whether the task is currently counted as waiting.
     is_woken: AtomicBool,
     /// The runtime's own waker, which stays the same while the task lives.
     runtime_waker: OnceLock<Waker>,
 }
 
 impl ScheduleState {
-    /// A new task waits for its first turn.
+    /// Creates the state of a new task, which counts as waiting until its first poll.
     fn new(share: Option<Arc<CpuShare>>) -> ScheduleState {
         let tracker = Arc::new(WakeTracker { share, is_woken: AtomicBool::new(false), runtime_waker: OnceLock::new() });
         tracker.mark_woken();
@@ -99,7 +103,7 @@ impl ScheduleState {
 }
 
 impl WakeTracker {
-    /// The task waits for its turn, if it did not before.
+    /// Counts the task as waiting, unless it already is.
     fn mark_woken(&self) {
         if !self.is_woken.swap(true, Ordering::AcqRel) {
             LAST_WOKEN.set(self.address());
@@ -149,7 +153,7 @@ impl Wake for WakeTracker {
 }
 
 impl Drop for ScheduleState {
-    /// The alarm stays rung: who wakes a task that has ended counts nothing.
+    /// Leaves the task marked as woken, so that waking a finished task does not count it as waiting.
     fn drop(&mut self) {
         self.tracker.stop_waiting(true);
     }
@@ -165,8 +169,9 @@ impl<F: Future + Unpin> Future for FairTask<F> {
             tracker.on_poll(context.waker());
             return poll_task(task, waker);
         };
-        let (started_at, poll_count) = ((!share.is_alone()).then(monotonic_nanos), RAN.get());
-        // When nothing else ran since it was put off, whoever waits is in the queue of another thread, and this one would stand still.
+        let (started_at, poll_count) = ((!share.is_alone()).then(monotonic_nanos), POLL_COUNT.get());
+        // If nothing else ran here since the deferral, the waiting tasks are queued on another thread. Deferring again
+        // would only leave this thread without useful work.
         let deferral_was_useless = *deferred_at == Some(poll_count);
         if started_at.is_some_and(|now| !deferral_was_useless && !share.may_run(now)) {
             *deferred_at = Some(poll_count);
@@ -174,7 +179,7 @@ impl<F: Future + Unpin> Future for FairTask<F> {
             return Poll::Pending;
         }
         *deferred_at = None;
-        RAN.set(poll_count + 1);
+        POLL_COUNT.set(poll_count + 1);
         tracker.on_poll(context.waker());
         let polled = poll_task(task, waker);
         if let Some(started_at) = started_at {
@@ -184,8 +189,8 @@ impl<F: Future + Unpin> Future for FairTask<F> {
     }
 }
 
-/// Nanoseconds since the first question.
-#[expect(clippy::disallowed_methods, reason = "what tasks take, which the simulator does not ask")]
+/// Returns the nanoseconds since the first call.
+#[expect(clippy::disallowed_methods, reason = "measures task run time, which the simulator does not use")]
 pub(super) fn monotonic_nanos() -> u64 {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
     u64::try_from(ORIGIN.elapsed().as_nanos()).unwrap_or(u64::MAX)
@@ -199,7 +204,7 @@ mod tests {
     use super::super::{TaskKind, Tasks};
     use super::*;
 
-    /// Forty tasks run without end on one thread, and beside them four of a share with four times the weight.
+    /// Forty busy tasks compete on one thread with four tasks of a share that has four times the weight.
     #[tokio::test]
     async fn busy_tasks_share_a_thread_by_weight() {
         let (tasks, owner) = (Tasks::new(), Arc::from("test"));
@@ -239,19 +244,19 @@ mod tests {
         .await;
     }
 
-    /// Whoever waits for a disk hands a task on only then: handing one on wakes a second thread.
+    /// Disk I/O at low load flushes the LIFO slot only if it is occupied, because flushing wakes a second thread.
     #[tokio::test]
     async fn lifo_slot_occupancy_is_tracked() {
         for tasks in [Tasks::new(), Tasks::new().with_cpu_share(1)] {
             let (owner, (wake, woken)) = (Arc::from("test"), tokio::sync::oneshot::channel::<()>());
             let task = tasks.spawn(TaskKind::Load, &owner, woken);
-            assert!(is_lifo_slot_occupied(), "it has just begun");
+            assert!(is_lifo_slot_occupied(), "the task was just spawned");
             requeue().await;
-            assert!(!is_lifo_slot_occupied(), "it waits");
+            assert!(!is_lifo_slot_occupied(), "the task is pending");
             wake.send(()).unwrap();
-            assert!(is_lifo_slot_occupied(), "it was woken");
+            assert!(is_lifo_slot_occupied(), "the task was woken");
             task.await.unwrap().unwrap().unwrap();
-            assert!(!is_lifo_slot_occupied(), "it has ended");
+            assert!(!is_lifo_slot_occupied(), "the task has finished");
         }
     }
 
@@ -268,9 +273,9 @@ mod tests {
             }),
         );
         let share = tasks.share.clone().unwrap();
-        assert!(share.has_waiting(), "from its start");
+        assert!(share.has_waiting(), "a new task counts as waiting");
         task.await.unwrap().unwrap();
         waker.recv().unwrap().wake();
-        assert!(!share.has_waiting(), "a waker that was left behind");
+        assert!(!share.has_waiting(), "a stale waker must not count the task as waiting");
     }
 }

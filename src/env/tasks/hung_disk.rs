@@ -18,24 +18,25 @@ use super::fair_task::{is_lifo_slot_occupied, mark_lifo_slot_empty, monotonic_na
 
 /// How often the spare worker checks for a hung append.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// An append that takes longer may never come back.
+/// An append that takes longer than this is treated as hung.
 const HANG_THRESHOLD_NANOS: u64 = 50_000_000;
-/// Looks after which somebody should know: on a busy machine an append may just wait for a processor.
+/// Number of checks before a warning is logged. On a busy machine, a slow append may only be waiting for a CPU.
 const WARN_AFTER_CHECKS: usize = 20;
 
-/// Work under way that a disk may hold up.
+/// Tracks the disk I/O in progress on worker threads, to detect a hung disk.
 #[derive(Debug, Default)]
 pub(super) struct DiskWatchdog {
-    /// When each began.
+    /// The start time of each operation in progress.
     start_times: Mutex<Vec<u64>>,
-    /// Some of it hangs, or nobody looks whether it does.
+    /// Whether an operation is hung, or the spare worker is not monitoring yet.
     may_hang: AtomicBool,
-    /// There is a thread in reserve.
+    /// Whether a spare worker has been started.
     has_spare_worker: AtomicBool,
 }
 
 impl DiskWatchdog {
-    /// Runs `work` on this thread. Other threads may take all its tasks meanwhile; with `hands_on` one is woken even if there are none.
+    /// Runs `work` on this thread, after making the thread's other tasks available for stealing. With
+    /// `always_wake_worker`, another worker is woken even if the LIFO slot is empty.
     pub(super) fn run<T>(&self, always_wake_worker: bool, work: impl FnOnce() -> T) -> T {
         let started_at = monotonic_nanos();
         self.start_times().push(started_at);
@@ -52,30 +53,31 @@ impl DiskWatchdog {
         work()
     }
 
-    /// A thread is about to be kept in reserve.
+    /// Records that a spare worker is about to start.
     pub(super) fn enable(&self) {
         self.has_spare_worker.store(true, Ordering::Relaxed);
         self.may_hang.store(true, Ordering::Relaxed);
     }
 
-    /// Waits while something hangs.
+    /// Waits until no operation is hung.
     pub(super) async fn wait_until_recovered(&self) {
         let mut checks = 0;
         while self.is_any_overdue() {
             checks += 1;
             if checks == WARN_AFTER_CHECKS {
                 tracing::warn!(
-                    "a disk hangs: an append has not come back; a thread in reserve serves the others meanwhile"
+                    "a disk is hung: an append has not returned; a spare thread serves the other brokers meanwhile"
                 );
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
         if checks >= WARN_AFTER_CHECKS {
-            tracing::info!("no disk hangs any more");
+            tracing::info!("the hung disk has recovered");
         }
     }
 
-    /// Whether something hangs. If not, the caller has to look again soon, from a thread that runs no other task.
+    /// Returns whether an operation is hung. If not, the caller must check again soon, from a thread that runs no other
+    /// task.
     pub(super) fn check(&self) -> bool {
         let hangs = self.is_any_overdue();
         self.may_hang.store(hangs, Ordering::Relaxed);
@@ -92,15 +94,16 @@ impl DiskWatchdog {
     }
 }
 
-/// The runtime keeps the task that was woken last for the thread that woke it, where no other thread finds it; it may be one that all brokers
-/// share. An empty task takes its place, and the runtime wakes a second thread for the two.
-#[expect(clippy::disallowed_methods, reason = "it does nothing and is nobody's")]
+/// Moves the task in this thread's LIFO slot to the run queue. No other thread can steal from that slot, and the task
+/// may be one that all brokers depend on. Spawning an empty task displaces it and makes the runtime wake a second
+/// thread.
+#[expect(clippy::disallowed_methods, reason = "the task is empty and has no owner")]
 pub(super) fn flush_lifo_slot() {
     drop(tokio::spawn(async {}));
     mark_lifo_slot_empty();
 }
 
-/// Work that is under way until this is dropped, however it ends.
+/// Removes an operation from the watchdog when dropped, even after a panic.
 struct InFlightGuard<'a> {
     watchdog: &'a DiskWatchdog,
     started_at: u64,
@@ -109,7 +112,7 @@ struct InFlightGuard<'a> {
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         let mut start_times = self.watchdog.start_times();
-        // Another one of the same nanosecond is as good.
+        // Entries with the same start time are interchangeable.
         if let Some(index) = start_times.iter().position(|started_at| *started_at == self.started_at) {
             start_times.swap_remove(index);
         }
@@ -123,7 +126,7 @@ mod tests {
     use super::super::{TaskKind, Tasks};
     use super::*;
 
-    /// Never a measure of speed.
+    /// Only guards against a hang; it does not test speed.
     const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     async fn start_spare_worker(tasks: &Tasks) {
@@ -133,7 +136,7 @@ mod tests {
         }
     }
 
-    /// Three times as many disks hang as threads run tasks.
+    /// Three times as many disks hang as there are active worker threads.
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
     async fn hung_disks_do_not_block_other_tasks() {
         const DISKS: usize = 6;

@@ -1,7 +1,7 @@
 //! Tasks of the shared runtime, each with a kind and an owner.
 //!
-//! Tasks of brokers take turns (`turns.rs`), so that their brokers share the threads by weight (`fair.rs`). A disk that hangs keeps its
-//! own brokers' tasks waiting, not those of others (`disk.rs`, `reserve.rs`).
+//! Brokers' tasks are wrapped (`fair_task.rs`) so that the brokers share the threads by weight (`cpu_shares.rs`). A
+//! hung disk stalls only the tasks of its own brokers (`hung_disk.rs`, `spare_worker.rs`).
 
 mod cpu_shares;
 mod fair_task;
@@ -24,42 +24,46 @@ use fair_task::FairTask;
 use hung_disk::DiskWatchdog;
 pub use yielding::{let_others_run, let_sockets_be_polled};
 
-/// What a task is for; the closed list of all tasks of the process.
+/// The purpose of a task. This lists every kind of task in the process, with its reaction to cancellation and errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TaskKind {
     /// Accepts connections on one port. Cancel: stops accepting. Error: its owner stops.
     Listener,
-    /// Reads and writes one connection. Cancel: drains its answers, then closes. Error: closes the connection.
+    /// Reads and writes one connection. Cancel: drains its responses, then closes. Error: closes the connection.
     Connection,
     /// Watches the outgoing connections of one client. Cancel: drains and closes them.
     Outgoing,
-    /// Opens one broker's store and starts its actor. Cancel: ignored, it ends by itself. Error or panic: the start failed.
+    /// Opens one broker's store and starts its actor. Cancel: ignored, it ends by itself. Error or panic: the start
+    /// failed.
     BrokerStart,
-    /// Owns one broker. Cancel: ordered stop. Error or panic: the supervisor restarts the broker with back-off.
+    /// Owns one broker. Cancel: graceful shutdown. Error or panic: the supervisor restarts the broker with backoff.
     BrokerActor,
-    /// Follows a slave's master for what is not in the log. Cancel: ends. Error: logged, tried again.
+    /// Copies the metadata that is not in the commit log from a slave's master. Cancel: ends. Error: logged and
+    /// retried.
     Slave,
-    /// Gives messages of an acting slave to other masters. Cancel: drops them, their broker keeps them. Error: the broker is told.
+    /// Forwards an acting master's messages to other masters. Cancel: drops them; their broker still has them. Error:
+    /// reported to the broker.
     Escape,
-    /// Reads messages for one pull. Cancel: ignored, it is short. Error: that pull is answered with an error.
+    /// Reads messages for one pull. Cancel: ignored, it is short. Error: that pull gets an error response.
     Read,
-    /// Carries a log between a leader and a follower. Cancel: closes the link. Error: the follower makes it again.
+    /// Replicates a commit log between two brokers. Cancel: closes the link. Error: the receiving replica reconnects.
     Replication,
-    /// Brings envelopes between members of DLedger groups. Cancel: closes its stream. Error: the other side is dialed again.
+    /// Carries messages between members of DLedger groups. Cancel: closes its stream. Error: reconnects to the peer.
     Members,
     /// Owns the embedded NameServer. Cancel: persists and ends.
     NameServer,
-    /// The Controller, its calls and its writes.
+    /// Runs the Controller, its calls or its writes.
     Controller,
     /// Registers brokers at NameServers. Cancel: unregisters and ends. Error: logged, tried again.
     Registration,
-    /// Starts, watches and restarts one broker. Cancel: stops it in order.
+    /// Starts, watches and restarts one broker. Cancel: shuts the broker down gracefully.
     Supervisor,
     /// Carries out one request to the container. Cancel: ignored, it ends by itself.
     ContainerRequest,
     /// Serves the HTTP endpoint. Cancel: closes. Error: closes that connection.
     Http,
-    /// Looks after the Proxy's sessions or its certificate. Cancel: ends when brokers have answered what it has asked.
+    /// Maintains the Proxy's sessions or its certificate. Cancel: ends once the brokers have responded to its pending
+    /// requests.
     Proxy,
     /// Produces load in `mqcontainer bench`.
     Load,
@@ -72,7 +76,7 @@ pub struct Tasks {
     stop: CancellationToken,
     shares: Arc<CpuShares>,
     disk_watchdog: Arc<DiskWatchdog>,
-    /// Whose time its tasks take; the process' own tasks take nobody's.
+    /// The CPU share that this group's tasks are charged to; `None` for process-wide tasks.
     share: Option<Arc<CpuShare>>,
 }
 
@@ -82,56 +86,56 @@ impl Default for Tasks {
     }
 }
 
-/// Why a watched task ended early.
+/// The error of a task that panicked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind:?} of {owner} panicked: {message}")]
 pub struct Panicked {
     /// The task's kind.
     pub kind: TaskKind,
-    /// Whose task it was.
+    /// The name of the task's owner.
     pub owner: Arc<str>,
     /// The panic's text.
     pub message: String,
 }
 
 impl Tasks {
-    /// No tasks yet.
+    /// Creates an empty task group.
     #[must_use]
     pub fn new() -> Tasks {
         let (shares, disk_watchdog) = (Arc::default(), Arc::default());
         Tasks { tracker: TaskTracker::new(), stop: CancellationToken::new(), shares, disk_watchdog, share: None }
     }
 
-    /// A group of tasks that ends when this one does, and that can be ended alone.
+    /// Creates a child group, which is cancelled with this group and can also be cancelled on its own.
     #[must_use]
     pub fn child(&self) -> Tasks {
         Tasks { tracker: TaskTracker::new(), stop: self.stop.child_token(), ..self.clone() }
     }
 
-    /// The same group for one of several owners: while threads are short, the tasks that are started by it have a share of them by this weight,
-    /// however many they are. So have those of its children.
+    /// Returns a handle to the same group with a new CPU share. When threads are contended, the tasks spawned through
+    /// it or its children together get time in proportion to `weight`, regardless of their number.
     #[must_use]
     pub fn with_cpu_share(&self, weight: usize) -> Tasks {
         Tasks { share: Some(self.shares.add_share(weight)), ..self.clone() }
     }
 
-    /// Asks all tasks to end.
+    /// Signals cancellation to all tasks of the group.
     pub fn cancel(&self) {
         self.stop.cancel();
     }
 
-    /// Ends when the group is asked to end.
+    /// Waits until the group is cancelled.
     pub async fn cancelled(&self) {
         self.stop.cancelled().await;
     }
 
-    /// Whether the group was asked to end.
+    /// Returns whether the group has been cancelled.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
         self.stop.is_cancelled()
     }
 
-    /// Waits until every task of the group has ended (ask them first).
+    /// Waits until every task of the group has ended. Call `cancel` first.
     pub async fn ended(&self) {
         self.tracker.close();
         self.tracker.wait().await;
@@ -143,24 +147,24 @@ impl Tasks {
         self.share.as_ref().is_none_or(|share| share.has_waiting())
     }
 
-    /// Runs work on the thread of the task that asks, for which a disk may let it wait. However long that takes, other tasks run on if a thread
-    /// is kept in reserve by the same [`Tasks`] or one that it is a child of.
+    /// Runs `work`, which may block on a disk, on the calling thread. Other tasks keep running however long it takes,
+    /// provided that this [`Tasks`] or an ancestor has started a spare worker.
     pub fn run_disk_io<T>(&self, work: impl FnOnce() -> T) -> T {
         self.disk_watchdog.run(true, work)
     }
 
-    /// The same for a moment at which there is little to do: no other thread is woken, unless this one keeps a task from the others.
+    /// Like `run_disk_io`, for low load: wakes another thread only if this thread's LIFO slot holds a task.
     pub fn run_disk_io_at_low_load<T>(&self, work: impl FnOnce() -> T) -> T {
         self.disk_watchdog.run(false, work)
     }
 
-    /// Keeps one worker thread as a spare for when a disk hangs, as long as the runtime lives. Call it once per runtime,
-    /// which needs one more worker than are to run tasks.
+    /// Keeps one worker thread as a spare for when a disk hangs, as long as the runtime lives. Call it once per
+    /// runtime, which needs one more worker than are to run tasks.
     pub fn start_spare_worker(&self) {
         spare_worker::start(Arc::clone(&self.disk_watchdog));
     }
 
-    /// Starts a task; a panic in it is caught, logged and returned to whoever joins it.
+    /// Spawns a task. A panic in it is caught, logged and returned through the join handle.
     pub fn spawn<F>(&self, kind: TaskKind, owner: &Arc<str>, task: F) -> JoinHandle<Result<F::Output, Panicked>>
     where
         F: Future + Send + 'static,
@@ -169,8 +173,9 @@ impl Tasks {
         self.spawn_boxed(kind, Arc::clone(owner), Box::pin(task))
     }
 
-    /// The runtime's part of a task is compiled for each type of result, not for each task.
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    /// Takes a boxed future, so that the runtime's task code is instantiated once per result type and not once per
+    /// task.
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn spawn_boxed<T: Send + 'static>(
         &self,
         kind: TaskKind,

@@ -1,4 +1,4 @@
-//! How a task with more work to do gives up its thread.
+//! Yield points for tasks that have more work to do.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,4 +1,4 @@
-//! Registration (103) and what it is refused for.
+//! Broker registration (103) and its validation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::protocol::sys_flag::perm;
 /// `RouteInfoManager.DEFAULT_BROKER_CHANNEL_EXPIRED_TIME`.
 pub(super) const DEFAULT_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What a broker says about itself (`RegisterBrokerRequestHeader` and its body).
+/// The data that a broker registers (`RegisterBrokerRequestHeader` and its body).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Registration {
     /// `clusterName`.
@@ -32,7 +32,7 @@ pub struct Registration {
     pub zone: Option<String>,
     /// `heartbeatTimeoutMillis`; 120 s when absent.
     pub heartbeat_timeout: Option<Duration>,
-    /// `enableActingMaster`; brokers before 5.0 do not send it, and their slaves never give topics.
+    /// `enableActingMaster`. Brokers before 5.0 do not send it, and the topics of their slaves are ignored.
     pub acting_master: Option<bool>,
     /// Version of the topics.
     pub version: DataVersion,
@@ -44,26 +44,27 @@ pub struct Registration {
     pub filter_servers: Vec<String>,
 }
 
-/// The answer to a registration.
+/// The result of an accepted registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Registered {
     /// For slaves: the master's address and HA address.
     pub master: Option<(String, String)>,
-    /// Brokers to be told about the new lowest id.
+    /// A notification for the group, if its lowest id has changed.
     pub notify: Option<MinBrokerChanged>,
     /// The broker was not known before.
     pub is_new: bool,
-    /// Another live address holds this id with a newer state version; the registration was ignored (Java answers success).
+    /// Whether the registration was ignored because another address holds this id with a newer state version. The
+    /// response is still success, as in Java.
     pub outdated: bool,
 }
 
-/// A registration that changed nothing.
+/// The reason why a registration was refused without changing the table.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// Java's answer when a broker that is not known sends one topic: it then takes the request for an increment.
+    /// An unknown broker sent a single topic. Java treats that as an incremental registration and refuses it too.
     #[error(
-        "register broker failed: broker {name}:{id} is not registered yet and sent a single topic; its first registration \
-         must carry all its topics, of which every broker has several"
+        "register broker failed: broker {name}:{id} is not registered yet and sent a single topic; its first \
+         registration must carry all its topics, of which every broker has several"
     )]
     SingleTopic {
         /// Broker name.
@@ -71,7 +72,7 @@ pub enum Refused {
         /// Broker id.
         id: BrokerId,
     },
-    /// Empty or too long.
+    /// A name is empty or too long.
     #[error("register broker failed: {what} has {len} bytes, 1 to {NAME_BYTES_MAX} are allowed")]
     BadName {
         /// Which field.
@@ -100,7 +101,7 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// Whether the table is full (the peer may try again later) rather than the request wrong.
+    /// Whether the refusal is due to a full table, so that a retry may succeed, rather than to an invalid request.
     #[must_use]
     pub fn is_full(&self) -> bool {
         matches!(self, Refused::TooManyBrokers { .. } | Refused::TooManyQueues { .. })
@@ -108,13 +109,13 @@ impl Refused {
 }
 
 impl Table {
-    /// Takes a broker and its topics in, or refreshes them.
+    /// Adds or refreshes a broker and its topics.
     ///
-    /// The answers are Java's; unlike there, a refused registration leaves nothing behind, and a name that appears under another
-    /// cluster moves to it instead of belonging to both.
+    /// The results match Java's, with two exceptions: a refused registration leaves no partial state, and a broker name
+    /// that registers under another cluster moves there instead of belonging to both.
     ///
     /// # Errors
-    /// [`Refused`]; the table is then as before.
+    /// [`Refused`]; the table is unchanged.
     pub fn register(
         &mut self,
         mut registration: Registration,
@@ -122,7 +123,8 @@ impl Table {
         now: Duration,
         rules: &Rules,
     ) -> Result<Registered, Refused> {
-        // Brokers derive the names of retry topics without a limit. Such a topic gets no route, and the others keep theirs.
+        // Brokers derive retry topic names without a length limit. Skip overlong ones, so that the other topics keep
+        // their routes.
         registration.topics.retain(|topic, config| topic_name(topic, config).len() <= NAME_BYTES_MAX);
         self.validate(&registration)?;
         if self.is_outdated(&registration) {
@@ -198,8 +200,8 @@ impl Table {
         if new_topics > capacity { Err(Refused::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
     }
 
-    /// The master whose place a registration would take without being newer than it: neither by its state version (a term or an epoch), nor
-    /// because a slave of the name was elected or acts.
+    /// Returns the address of the master that this registration would replace without being its successor. A successor
+    /// has a different state version (term or epoch), or is a slave of the group that was elected or acts as master.
     #[must_use]
     pub fn conflicting_master(&self, registration: &Registration) -> Option<&str> {
         let group = self.groups.get(registration.name.as_str())?;
@@ -220,7 +222,7 @@ impl Table {
         })
     }
 
-    /// The topics' version as last registered from this address, under whichever id.
+    /// Returns the topic version last registered from this address, under any id.
     fn known_version(&self, registration: &Registration) -> Option<DataVersion> {
         let group = self.groups.get(registration.name.as_str())?;
         let mut members = group.members.values();
@@ -237,7 +239,7 @@ impl Table {
         self.revision += 1;
     }
 
-    /// Returns the group's name and whether its id was unknown.
+    /// Inserts or replaces a group member. Returns the group's name and whether the member's id is new.
     fn put_member(&mut self, registration: &Registration, connection: ConnectionId, now: Duration) -> (Arc<str>, bool) {
         let member = Member {
             address: registration.address.clone(),
@@ -283,7 +285,7 @@ impl Table {
         if rules.delete_topic_with_registration && registration.mappings.is_empty() {
             self.retain_topics(name, &registration.topics);
         }
-        // The slave with the lowest id stands in for a master that is gone; what it serves can only be read.
+        // The slave with the lowest id acts for an absent master, so its queues are read-only.
         let read_only = registration.id != MASTER && self.groups[name].acting_master;
         for (key, config) in &registration.topics {
             let topic = topic_name(key, config);
@@ -346,7 +348,7 @@ impl Table {
     }
 }
 
-/// The name inside the configuration counts, as in Java; the key where it is missing.
+/// Returns the topic name from the configuration, as Java does, or the map key if that name is empty.
 fn topic_name<'a>(key: &'a str, config: &'a TopicConfig) -> &'a str {
     if config.topic_name.is_empty() { key } else { &config.topic_name }
 }

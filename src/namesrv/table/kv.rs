@@ -1,20 +1,21 @@
-//! Key-value configuration by namespace (Java: `KVConfigManager`), of which order topics are one.
+//! Key-value configuration by namespace (Java: `KVConfigManager`). One namespace holds the order topic configuration.
 
 use std::collections::BTreeMap;
 
 /// `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`: key is a topic, value is `broker:queues;broker:queues`.
 pub const ORDER_TOPICS: &str = "ORDER_TOPIC_CONFIG";
 
-/// All namespaces together hold at most this many bytes of names, keys and values: every change rewrites the file.
+/// Maximum total size of all namespace names, keys and values. It is limited because every change rewrites the whole
+/// file.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A value was not taken.
+/// The reason why a value was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KvRefused {
     /// Empty namespace or key.
     #[error("namespace or key is null")]
     Unnamed,
-    /// No room.
+    /// The size limit would be exceeded.
     #[error("the key-value configuration may hold {BYTES_MAX} bytes; delete some keys first")]
     Full,
 }

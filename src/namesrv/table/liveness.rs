@@ -1,8 +1,9 @@
-//! Heartbeats, and the four ways a broker leaves: it says so (104), its connection closes, it is silent too long, it is replaced.
+//! Heartbeats, and the four ways in which a broker is removed: unregistration (104), a closed connection, a heartbeat
+//! timeout, and replacement.
 //!
-//! Java decides in one thread and removes in another, so that a broker which registers again in between is removed with its
-//! fresh registration (apache/rocketmq#11043), and it forgets all but one of the brokers that share a connection. Here the
-//! decision and the removal are one step, and both go by the connection of the last registration.
+//! Java decides in one thread and removes in another, so a broker that registers again in between loses its new
+//! registration (apache/rocketmq#11043). It also overlooks all but one of the brokers that share a connection. Here the
+//! decision and the removal are one step, and both use the connection of the latest registration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,22 +16,23 @@ use crate::protocol::sys_flag::perm;
 /// A push (905) to members of a group whose lowest id changed (`NotifyMinBrokerIdChangeRequestHeader`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MinBrokerChanged {
-    /// Whom to tell: addresses.
+    /// The addresses of the brokers to notify.
     pub to: Vec<String>,
-    /// The group.
+    /// The group's broker name.
     pub name: String,
     /// The lowest id now.
     pub min_id: BrokerId,
     /// Its address.
     pub min_address: String,
-    /// The address that left.
+    /// The address of the broker that went offline.
     pub offline_address: Option<String>,
-    /// HA address of the broker that came.
+    /// The HA address of the broker that came online.
     pub ha_address: Option<String>,
 }
 
 impl MinBrokerChanged {
-    /// A broker with a lower id came: the others are told; it is told itself only when it is alone.
+    /// Builds the notification for a new lowest id coming online. It goes to the other members, or to the new one if it
+    /// is alone.
     pub(super) fn online(name: &str, group: &Group, ha_address: &str) -> Option<MinBrokerChanged> {
         let (min_id, lowest) = group.members.iter().next()?;
         let others = group.members.iter().filter(|(id, _)| group.members.len() == 1 || *id != min_id);
@@ -57,12 +59,12 @@ impl MinBrokerChanged {
     }
 }
 
-/// What left, and who is to be told.
+/// The result of removing brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
     /// The brokers that were removed, with their addresses.
     pub brokers: Vec<(BrokerIdentity, String)>,
-    /// Pushes.
+    /// Notifications for groups whose lowest id has changed.
     pub notify: Vec<MinBrokerChanged>,
 }
 
@@ -84,7 +86,7 @@ impl Table {
         group.members.values().find(|member| member.address == address).map(|member| member.version)
     }
 
-    /// The broker says goodbye (104). As in Java the address decides, not the id: a controller may have changed that.
+    /// Unregisters a broker (104). As in Java, it is matched by address, because a controller may have changed its id.
     pub fn unregister(&mut self, cluster: &str, name: &str, address: &str, rules: &Rules) -> Removed {
         self.remove(rules, |identity, member| {
             identity.name == name && identity.cluster == cluster && member.address == address
@@ -96,12 +98,13 @@ impl Table {
         self.remove(rules, |_, member| member.connection == connection)
     }
 
-    /// Removes the brokers that were silent longer than they promised. Their connection stays open: others may share it.
+    /// Removes the brokers whose heartbeat timeout has passed. Their connections stay open, because other brokers may
+    /// share them.
     pub fn expire(&mut self, now: Duration, rules: &Rules) -> Removed {
         self.remove(rules, |_, member| member.last_seen.saturating_add(member.timeout) < now)
     }
 
-    /// When the first broker will have been silent too long, if it stays silent.
+    /// Returns the earliest time at which a broker expires if no heartbeat arrives.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Duration> {
         let members = self.groups.values().flat_map(|group| group.members.values());
@@ -145,7 +148,7 @@ impl Table {
         removed
     }
 
-    /// Takes the queues of groups without members along.
+    /// Removes groups without members, together with their queues.
     fn remove_groups(&mut self, empty_groups: &[Arc<str>]) {
         if empty_groups.is_empty() {
             return;
@@ -161,7 +164,7 @@ impl Table {
         self.topics.retain(|_, topic| !topic.queues.is_empty());
     }
 
-    /// Without a master nothing can be written; that is also what shows a slave as acting master.
+    /// Makes the queues of masterless groups read-only, which also lets routes show a slave as acting master.
     fn wipe_write_permission(&mut self, masterless: &[Arc<str>]) {
         for name in masterless {
             for topic in self.topics.values_mut() {

@@ -1,20 +1,21 @@
-//! Who is there and who serves which topic: Java's `RouteInfoManager` as a pure machine.
+//! The route table of brokers and topics: Java's `RouteInfoManager` as a pure state machine.
 //!
 //! ```text
 //! register ---> groups: broker name -> {cluster, zone, members: id -> address, version, last seen, connection}
 //!     |                                                      |
 //!     v                                                      v  unregister, close, expire
-//! topics: topic -> broker name -> queues  <------------------+  (the last member takes its queues along)
+//! topics: topic -> broker name -> queues  <------------------+  (removing the last member removes the queues)
 //!     |
 //!     v
 //! route(topic), lists
 //! ```
 //!
-//! Java keeps six maps that must agree; here a member carries its own liveness, clusters are derived from the groups and the
-//! mapping of a static topic lives in its topic, so that most of what could disagree has no place to.
+//! Java keeps six maps that must agree. Here a member carries its own liveness, clusters are derived from the groups,
+//! and a static topic's mapping is stored in the topic, so most inconsistencies cannot be represented.
 //!
-//! Invariants ([`Table::check_invariants`]): a group has members; a queue's broker is a group; a topic has queues; an address occurs once in
-//! a group; the counters are what is counted. Must not know: frames, JSON, sockets, the clock.
+//! Invariants (`Table::check_invariants`): every group has members, every queue belongs to a group, every topic has
+//! queues, an address occurs once per group, and the counters match the contents. This module must not know about
+//! frames, JSON, sockets or the clock.
 
 mod brokers;
 mod kv;
@@ -40,18 +41,19 @@ pub use liveness::{MinBrokerChanged, Removed};
 pub use routes::filter_by_zone;
 pub use topics::{UnitTopics, WritePermission};
 
-/// What the configuration says about answers (`NamesrvConfig`); may change at run time (318).
+/// The options that affect responses (`NamesrvConfig`); they may change at run time (318).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// `supportActingMaster`: show the slave with the lowest id as master when there is none. Default false.
     pub support_acting_master: bool,
-    /// `notifyMinBrokerIdChanged`: tell the members of a group when its lowest id changes. Default false.
+    /// `notifyMinBrokerIdChanged`: notify the members of a group when its lowest id changes. Default false.
     pub notify_min_broker_id_changed: bool,
     /// `deleteTopicWithBrokerRegistration`: a topic that a full registration no longer names is removed. Default false.
     pub delete_topic_with_registration: bool,
     /// `orderMessageEnable`: a route carries its topic's order configuration. Default false.
     pub order_message: bool,
-    /// `returnOrderTopicConfigToBroker`: a registration is answered with all order configurations. Default true.
+    /// `returnOrderTopicConfigToBroker`: include all order topic configurations in registration responses. Default
+    /// true.
     pub return_order_topics: bool,
 }
 
@@ -67,7 +69,7 @@ impl Default for Rules {
     }
 }
 
-/// How much may be registered, so that a peer cannot fill the memory.
+/// Size limits of the route table, so that a peer cannot exhaust memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Members of all groups together.
@@ -77,13 +79,14 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// 10,000 brokers and 4 million pairs: about ten times the largest cluster heard of, and below 1 GiB.
+    /// 10,000 brokers and 4 million pairs: about ten times the largest known cluster, and less than 1 GiB of memory.
     fn default() -> Self {
         Limits { members: 10_000, queues: 4_000_000 }
     }
 }
 
-/// The longest broker, cluster or topic name, address or zone that is taken, in bytes (`TopicValidator.RETRY_OR_DLQ_TOPIC_MAX_LENGTH`).
+/// Maximum length in bytes of a broker, cluster or topic name, address or zone
+/// (`TopicValidator.RETRY_OR_DLQ_TOPIC_MAX_LENGTH`).
 pub const NAME_BYTES_MAX: usize = 255;
 
 /// All brokers and topics a NameServer knows.
@@ -96,9 +99,9 @@ pub struct Table {
     member_count: usize,
     /// Pairs of topic and broker name.
     queue_count: usize,
-    /// Broker names whose topics an operator has closed for writes; they stay so whatever is registered.
+    /// Broker names whose write permission an operator has wiped; registrations do not restore it.
     unwritable: BTreeSet<Arc<str>>,
-    /// Grows whenever an answer may have changed.
+    /// Incremented whenever a response may have changed.
     revision: u64,
 }
 
@@ -143,7 +146,8 @@ struct Queues {
 }
 
 impl Group {
-    /// The member others turn to first. A group is never empty, so there is one.
+    /// Returns the lowest broker id, which is the master's or acting master's. Always `Some`, because a group is never
+    /// empty.
     fn lowest_id(&self) -> Option<BrokerId> {
         self.members.keys().next().copied()
     }
@@ -163,14 +167,14 @@ impl Table {
         Table { limits, ..Table::default() }
     }
 
-    /// Closes these names for writes before any of their brokers is there.
+    /// Marks these broker names as unwritable before their brokers register.
     #[must_use]
     pub fn with_unwritable(mut self, names: impl IntoIterator<Item = String>) -> Table {
         self.unwritable.extend(names.into_iter().take(self.limits.members).map(Arc::from));
         self
     }
 
-    /// Grows whenever an answer may have changed; answers made at the same revision are the same.
+    /// Returns a counter that increases whenever a response may have changed, so responses can be cached per revision.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
@@ -188,7 +192,7 @@ impl Table {
         self.topics.len()
     }
 
-    /// Panics when the table disagrees with itself; called by tests after every step.
+    /// Panics if the table is inconsistent; tests call it after every step.
     #[cfg(test)]
     fn check_invariants(&self) {
         for (name, group) in &self.groups {

@@ -1,4 +1,4 @@
-//! The answer clients live by: which brokers serve a topic, and where they are (105).
+//! Topic routes (105): the brokers that serve a topic, and their addresses.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ impl Table {
     #[must_use]
     pub fn route(&self, topic: &str, order_conf: Option<&str>, rules: &Rules) -> Option<TopicRouteData> {
         let entry = self.topics.get(topic)?;
-        // By the topic of their group brokers look for each other: it shows the real members.
+        // Brokers discover each other through their group's special topic, so its route must show the real ids.
         let acting = rules.support_acting_master && !topic.starts_with(topic_name::SYNC_BROKER_MEMBER_PREFIX);
         let mappings = entry.mappings.iter().map(|(name, info)| (name.to_string(), info.clone()));
         let mut route = TopicRouteData {
@@ -37,7 +37,8 @@ impl Table {
         Some(route)
     }
 
-    /// A group as clients see it. With `acting` and no master the lowest id is shown as master, if the group allows it.
+    /// Returns a group as clients see it. With `acting` and no master, the lowest id is shown as master if the group
+    /// allows it.
     pub(super) fn broker_data(&self, name: &str, acting: bool) -> Option<BrokerData> {
         let group = self.groups.get(name)?;
         let mut broker_addrs: BTreeMap<_, _> =
@@ -59,13 +60,13 @@ impl Table {
     }
 }
 
-/// Only a topic that nobody may write there is served by a stand-in.
+/// Whether to show an acting master, which requires the topic to be read-only on that broker name.
 fn shows_acting_master(topic: &Topic, name: &str) -> bool {
     topic.queues.get(name).is_some_and(|queues| queues.perm & perm::WRITE == 0)
 }
 
-/// Drops the brokers of other zones as long as they have a master (`ZoneRouteRPCHook`): a client of a zone that lost its
-/// master reads elsewhere.
+/// Removes the brokers of other zones from a route (`ZoneRouteRPCHook`). Groups without a master are kept, so that
+/// clients of any zone can still consume from them.
 pub fn filter_by_zone(route: &mut TopicRouteData, zone: &str) {
     let is_kept = |broker: &BrokerData| {
         let same = broker.zone_name.as_deref().is_some_and(|name| name.eq_ignore_ascii_case(zone));

@@ -1,4 +1,4 @@
-//! The table as a story: events in, what was answered and what is known afterwards out.
+//! Scenario tests of the route table: each applies events and checks the results and the final state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::*;
 use crate::protocol::body::route::QueueData;
 use crate::protocol::body::topic::TopicConfig;
 
-/// One event, said shortly.
+/// One event of a scenario.
 #[derive(Clone, Debug)]
 enum Step {
     /// Name, id, address, connection, state version and topics; `acting` is `enableActingMaster`.
@@ -24,7 +24,7 @@ enum Step {
     },
     Unregister(&'static str, &'static str),
     Close(u64),
-    /// Seconds that pass without any sign of life, then a scan.
+    /// Advances the time by this many seconds without heartbeats, then scans for expired brokers.
     Elapse(u64),
     Heartbeat(&'static str, &'static str),
     Delete(&'static str, Option<&'static str>),
@@ -141,7 +141,7 @@ impl Scenario {
         self.output.extend(removed.notify.into_iter().map(push));
     }
 
-    /// What was told, then the brokers, then the topics as `topic broker=perm`.
+    /// Returns the recorded output, then the brokers, then the topics as `topic broker=perm`.
     fn summary(self) -> Vec<String> {
         let mut lines = self.output;
         for (name, group) in &self.table.groups {
@@ -263,7 +263,7 @@ fn a_first_registration_with_one_topic_is_refused_and_leaves_nothing() {
 fn an_address_has_one_id_and_an_id_one_address() {
     // A slave becomes master under its address.
     check([register("a", 1, "h1", 1), register("a", 0, "h1", 1)], &["a 0=h1", "T a=6", "U a=6"]);
-    // Another machine takes the id over; an older state version is ignored, and what it had goes.
+    // Another address takes over the id. With an older state version it is ignored and loses its previous id.
     check([register("a", 0, "h1", 1), register("a", 0, "h2", 2)], &["a 0=h2", "T a=6", "U a=6"]);
     check(
         [register("a", 0, "h1", 1).version(2, 1), register("a", 0, "h2", 2).version(1, 1)],
@@ -281,7 +281,8 @@ fn an_address_has_one_id_and_an_id_one_address() {
 
 #[test]
 fn topics_come_from_the_master_or_the_acting_master() {
-    // Old brokers' slaves give none; new ones' do when they have the lowest id, read-only if they may act.
+    // Slaves before 5.0 provide no topics. Newer ones do if they have the lowest id, read-only with
+    // `enableActingMaster`.
     check([register("a", 1, "h1", 1).acting(None)], &["a 1=h1"]);
     check([register("a", 1, "h1", 1)], &["a 1=h1", "T a=6", "U a=6"]);
     check([register("a", 1, "h1", 1).acting(Some(true))], &["a 1=h1", "T a=4", "U a=4"]);
@@ -356,12 +357,12 @@ fn a_slave_acts_as_master_when_there_is_none() {
             "U a=4",
         ],
     );
-    // The slave goes: the master stays as it is, and nobody is told.
+    // When the slave leaves, the master is unaffected and no notification is sent.
     check_acting(
         [&pair[..], &[Close(2), Route("T")]].concat(),
         &[master, "a:1 gone", "route T: [{0: \"h0\"}]", "a 0=h0", "T a=6", "U a=6"],
     );
-    // The master comes back: it can be written again and the slave is told.
+    // When the master returns, the topics are writable again and the slave is notified.
     check_acting(
         [&pair[..], &[Close(1), register("a", 0, "h0", 3).acting(Some(true)), Route("T")]].concat(),
         &[
@@ -375,7 +376,7 @@ fn a_slave_acts_as_master_when_there_is_none() {
             "U a=6",
         ],
     );
-    // Without the group's consent, or without the NameServer's, the slave stays a slave.
+    // A slave is shown as master only if both its group and the NameServer enable that.
     check_acting([register("a", 1, "h1", 1), Route("T")], &["route T: [{1: \"h1\"}]", "a 1=h1", "T a=6", "U a=6"]);
     check(
         [&pair[..], &[Close(1), Route("T"), Route("X")]].concat(),
@@ -390,7 +391,7 @@ fn the_table_is_bounded() {
     let two = [register("a", 0, "h1", 1), register("b", 0, "h2", 2)];
     check(Limits { members: 1, queues: 9 }, &two, &["b:0 TooManyBrokers { limit: 1 }", "a 0=h1", "T a=6", "U a=6"]);
     check(Limits { members: 9, queues: 3 }, &two, &["b:0 TooManyQueues { limit: 3 }", "a 0=h1", "T a=6", "U a=6"]);
-    // Who is in may refresh.
+    // A registered broker may refresh even when the table is full.
     let again = [register("a", 0, "h1", 1), register("a", 0, "h1", 1).version(0, 2), RegisterTopic("T", "a")];
     check(Limits { members: 1, queues: 2 }, &again, &["T on a ignored", "a 0=h1", "T a=6", "U a=6"]);
     check(Limits::default(), &[register("", 0, "h1", 1)], &[":0 BadName { what: \"brokerName\", len: 0 }"]);
@@ -488,32 +489,32 @@ fn any_step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
-    /// `Scenario::step` checks the table after every event; in the end everybody leaves and nothing may be left.
+    /// `Scenario::step` checks the invariants after every event. Closing all connections must leave the table empty.
     #[test]
     fn any_order_of_events_keeps_the_table_consistent(
         steps in proptest::collection::vec(any_step(), 1..60),
         rules in prop_oneof![Just(Rules::default()), Just(ACTING), Just(Rules { delete_topic_with_registration: true, ..ACTING })],
         limits in prop_oneof![Just(Limits::default()), Just(Limits { members: 3, queues: 4 })],
     ) {
-        let mut story = Scenario::new(rules, limits);
+        let mut scenario = Scenario::new(rules, limits);
         for step in steps {
-            story.step(step);
+            scenario.step(step);
         }
         for connection in 0..3 {
-            story.step(Close(connection));
+            scenario.step(Close(connection));
         }
-        story.output.clear();
-        prop_assert_eq!(story.summary(), Vec::<String>::new());
+        scenario.output.clear();
+        prop_assert_eq!(scenario.summary(), Vec::<String>::new());
     }
 
-    /// Answers at one revision are the same: whatever changes a route changes the revision.
+    /// Every change of a route changes the revision.
     #[test]
     fn a_changed_route_has_a_new_revision(steps in proptest::collection::vec(any_step(), 1..60)) {
-        let mut story = Scenario::new(ACTING, Limits::default());
+        let mut scenario = Scenario::new(ACTING, Limits::default());
         for step in steps {
-            let before = (story.table.revision(), ["T", "U", "V"].map(|topic| story.table.route(topic, None, &ACTING)));
-            story.step(step.clone());
-            let after = (story.table.revision(), ["T", "U", "V"].map(|topic| story.table.route(topic, None, &ACTING)));
+            let before = (scenario.table.revision(), ["T", "U", "V"].map(|topic| scenario.table.route(topic, None, &ACTING)));
+            scenario.step(step.clone());
+            let after = (scenario.table.revision(), ["T", "U", "V"].map(|topic| scenario.table.route(topic, None, &ACTING)));
             prop_assert!(before.1 == after.1 || before.0 != after.0, "{:?} changed a route unnoticed", step);
         }
     }

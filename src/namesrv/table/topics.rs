@@ -1,4 +1,4 @@
-//! Topics as tools see and change them: lists, deletion, single registration, write permission.
+//! Admin operations on topics: listing, deletion, registration of a single topic, and write permission.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ pub enum WritePermission {
     Add,
 }
 
-/// A single topic was not taken.
+/// The reason why the registration of a single topic was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicRefused {
     /// A queue's broker is not registered.
@@ -43,7 +43,7 @@ pub enum TopicRefused {
         broker: String,
     },
     /// The topic's name is empty or too long, or the table is full.
-    #[error("topic {topic} was not taken: its name is empty or too long, or this NameServer holds all it may")]
+    #[error("topic {topic} was refused: its name is empty or too long, or this NameServer's route table is full")]
     InvalidOrFull {
         /// The topic.
         topic: String,
@@ -70,7 +70,8 @@ impl Table {
         self.topics_where(|topic| topic.queues.keys().any(|name| in_cluster(name)))
     }
 
-    /// The names of all clusters and brokers, each of which is a topic, and the address of a broker that knows more (304).
+    /// Returns the names of all clusters and brokers, each of which is a system topic, and the address of a broker to
+    /// query for further system topics (304).
     #[must_use]
     pub fn system_topics(&self) -> (BTreeSet<String>, Option<String>) {
         let names: BTreeSet<String> =
@@ -79,7 +80,7 @@ impl Table {
         (names, any.map(|member| member.address.clone()))
     }
 
-    /// Unit topics; the flag of the first broker speaks for the topic, as in Java.
+    /// Returns the unit topics that match `filter`. As in Java, the flag on the topic's first broker decides.
     #[must_use]
     pub fn unit_topics(&self, filter: UnitTopics) -> BTreeSet<String> {
         self.topics_where(|topic| {
@@ -109,7 +110,7 @@ impl Table {
         (brokers, clusters)
     }
 
-    /// Forgets a topic, on all brokers or on those of one cluster (216), until its broker registers it again.
+    /// Removes a topic from all brokers or from those of one cluster (216). It returns if a broker registers it again.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
         let Some(entry) = self.topics.get_mut(topic) else { return };
         let before = entry.queues.len();
@@ -133,7 +134,7 @@ impl Table {
     /// Adds or replaces one topic's queues (217), all of them or none.
     ///
     /// # Errors
-    /// [`TopicRefused`]; Java answers success and ignores the request, so the caller only logs it.
+    /// [`TopicRefused`]. Java ignores such a request and responds with success, so the caller only logs the error.
     pub fn register_topic(&mut self, topic: &str, queue_datas: &[QueueData]) -> Result<(), TopicRefused> {
         let capacity = self.limits.queues.saturating_sub(self.queue_count);
         if topic.is_empty() || topic.len() > super::NAME_BYTES_MAX || queue_datas.len() > capacity {
@@ -170,9 +171,9 @@ impl Table {
         self.unwritable.contains(broker)
     }
 
-    /// Changes the permission of all topics of a broker name; returns how many there are. A wiped one stays away until it is added again,
-    /// although the broker registers other topics, or comes back after a restart. (In Java the next new topic or group of the broker gives it
-    /// back.)
+    /// Changes the write permission of all topics of a broker name and returns their number. A wiped permission stays
+    /// wiped until it is added again, even if the broker registers other topics or restarts. (In Java, the broker's
+    /// next new topic or group restores it.)
     pub fn set_write_permission(&mut self, broker: &str, permission: WritePermission) -> usize {
         match permission {
             WritePermission::Wipe => {

@@ -1,4 +1,4 @@
-//! Rebalance by the broker: 400, 401, 402.
+//! Bodies for broker-side rebalance (request codes 400, 401, 402).
 
 use std::collections::BTreeMap;
 
@@ -15,9 +15,9 @@ pub struct QueryAssignmentRequest {
     pub client_id: String,
     /// Consumer group.
     pub consumer_group: String,
-    /// Each message to one or to all.
+    /// Clustering or broadcasting.
     pub message_model: MessageModel,
-    /// AVG or AVG_BY_CIRCLE.
+    /// The allocation strategy: `AVG` or `AVG_BY_CIRCLE`.
     pub strategy_name: String,
     /// Topic.
     pub topic: String,
@@ -27,7 +27,7 @@ pub struct QueryAssignmentRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QueryAssignmentResponse {
-    /// Queues of the client; absent keeps the old ones.
+    /// The queues assigned to the client. If absent, the client keeps its current ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_queue_assignments: Option<Vec<MessageQueueAssignment>>,
 }
@@ -36,11 +36,11 @@ pub struct QueryAssignmentResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MessageQueueAssignment {
-    /// For extensions.
+    /// Extra key-value pairs for extensions.
     pub attachments: BTreeMap<String, String>,
-    /// The queue; id -1 means all of its broker (POP).
+    /// The queue. Queue id -1 means all queues of the broker (POP).
     pub message_queue: MessageQueue,
-    /// How to read it.
+    /// Whether the client pulls or pops the queue.
     pub mode: MessageRequestMode,
 }
 
@@ -48,10 +48,10 @@ pub struct MessageQueueAssignment {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum MessageRequestMode {
-    /// The client keeps progress.
+    /// Pull consumption: the client tracks the consumer offset.
     #[default]
     Pull,
-    /// The broker keeps progress.
+    /// POP consumption: the broker tracks the consumer offset.
     Pop,
 }
 
@@ -61,9 +61,9 @@ pub enum MessageRequestMode {
 pub struct SetMessageRequestMode {
     /// Consumer group.
     pub consumer_group: String,
-    /// How it reads.
+    /// Whether the group pulls or pops the topic.
     pub mode: MessageRequestMode,
-    /// Clients that share a queue.
+    /// The number of clients that may share a queue in POP mode.
     pub pop_share_queue_num: i32,
     /// Topic.
     pub topic: String,

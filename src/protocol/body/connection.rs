@@ -1,4 +1,5 @@
-//! Connected clients: 203, 204, 328. (The answers to 307 and 309 are relayed as bytes.)
+//! Bodies that list connected clients (request codes 203, 204, 328). The responses to 307 and 309 are relayed as raw
+//! bytes.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ pub struct Connection {
     /// Language number (`codes::language`), by name in JSON.
     #[serde(with = "language_name")]
     pub language: u8,
-    /// Version.
+    /// The client's version, as an ordinal of `MQVersion`.
     pub version: i32,
 }
 
@@ -26,13 +27,13 @@ pub struct Connection {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerConnection {
-    /// Members.
+    /// The connections of the group's consumers.
     pub connection_set: Vec<Connection>,
     /// Where the group starts.
     pub consume_from_where: ConsumeFromWhere,
-    /// Who decides when to read.
+    /// Pull, push or POP consumption.
     pub consume_type: ConsumeType,
-    /// Each message to one or to all.
+    /// Clustering or broadcasting.
     pub message_model: MessageModel,
     /// Subscriptions by topic.
     pub subscription_table: BTreeMap<String, SubscriptionData>,
@@ -42,7 +43,7 @@ pub struct ConsumerConnection {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProducerConnection {
-    /// Members.
+    /// The connections of the group's producers.
     pub connection_set: Vec<Connection>,
 }
 
@@ -68,6 +69,6 @@ pub struct ProducerInfo {
     /// Address.
     #[serde(rename = "remoteIP")]
     pub remote_ip: String,
-    /// Version.
+    /// The client's version, as an ordinal of `MQVersion`.
     pub version: i32,
 }

@@ -1,4 +1,4 @@
-//! Units of consume queues: 321.
+//! Body that lists consume queue entries (request code 321).
 
 use serde::{Deserialize, Serialize};
 
@@ -8,28 +8,28 @@ use super::heartbeat::SubscriptionData;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeQueueUnits {
-    /// The group's SQL filter as JSON, or why there is none.
+    /// The group's SQL filter as JSON, or the reason why it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter_data: Option<String>,
-    /// One past the last unit.
+    /// The queue's max offset, one past its last entry.
     pub max_queue_index: i64,
-    /// First unit kept.
+    /// The queue's min offset.
     pub min_queue_index: i64,
-    /// The units.
+    /// The consume queue entries.
     pub queue_data: Vec<ConsumeQueueData>,
     /// The group's subscription.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subscription_data: Option<SubscriptionData>,
 }
 
-/// Java: `ConsumeQueueData`; its members for extended units are left out.
+/// One consume queue entry. Java: `ConsumeQueueData`, without the fields for extended entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeQueueData {
-    /// Where the record starts.
+    /// The commit log offset of the record.
     pub physic_offset: i64,
-    /// Its bytes.
+    /// The size of the record in bytes.
     pub physic_size: i32,
-    /// Java's hash of its tags.
+    /// Java's hash of the message's tags.
     pub tags_code: i64,
 }

@@ -1,4 +1,4 @@
-//! What a Controller says of a group of replicas.
+//! Bodies in which a Controller describes a replica group.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use super::route::BrokerMemberGroup;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncStateSet {
-    /// Their ids, the master's among them.
+    /// The broker ids in the set, including the master's.
     pub sync_state_set: Vec<i64>,
-    /// Rises with every change.
+    /// The epoch of the set, which increases with every change.
     pub sync_state_set_epoch: i32,
 }
 
@@ -20,18 +20,18 @@ pub struct SyncStateSet {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ElectMasterBody {
-    /// All replicas; absent when the master stays.
+    /// All replicas of the group; absent if the master did not change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broker_member_group: Option<BrokerMemberGroup>,
-    /// Ids of those in sync.
+    /// The broker ids in the SyncStateSet.
     pub sync_state_set: Vec<i64>,
 }
 
-/// Answer to 1006, whose body is a list of broker names. Java: `BrokerReplicasInfo`.
+/// Response to request 1006, whose own body is a list of broker names. Java: `BrokerReplicasInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerReplicasInfo {
-    /// By broker name.
+    /// The replica groups by broker name.
     pub replicas_info_table: BTreeMap<String, ReplicasInfo>,
 }
 
@@ -44,7 +44,7 @@ pub struct ReplicasInfo {
     /// The master's address for clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_address: Option<String>,
-    /// Absent while there is no master.
+    /// The master's broker id; absent while there is no master.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_broker_id: Option<i64>,
     /// Epoch of the master.
@@ -59,12 +59,12 @@ pub struct ReplicasInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReplicaIdentity {
-    /// Whether its heartbeats come.
+    /// Whether the Controller is receiving the replica's heartbeats.
     pub alive: bool,
     /// Address for clients.
     pub broker_address: String,
-    /// The id that the Controller gave it.
+    /// The broker id that the Controller assigned to the replica.
     pub broker_id: i64,
-    /// Name of its group.
+    /// The broker name of the replica's group.
     pub broker_name: String,
 }

@@ -1,4 +1,4 @@
-//! The version of a table that is copied between brokers and NameServers.
+//! Version of a metadata table that is replicated between brokers and NameServers.
 
 use std::cmp::Ordering;
 
@@ -25,7 +25,7 @@ impl DataVersion {
         DataVersion { timestamp: now.0, ..DataVersion::default() }
     }
 
-    /// Counts one change at `now`.
+    /// Advances the version for a change made at `now`.
     pub fn next(&mut self, now: Millis, state_version: i64) {
         self.timestamp = now.0;
         self.state_version = state_version;

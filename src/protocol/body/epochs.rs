@@ -1,4 +1,4 @@
-//! The epochs of a log (answer to 1007 GET_BROKER_EPOCH_CACHE).
+//! Body that lists the epochs of a commit log (response to 1007 GET_BROKER_EPOCH_CACHE).
 
 use serde::{Deserialize, Serialize};
 
@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EpochEntry {
-    /// One after its last byte; `i64::MAX` of the newest.
+    /// The commit log offset at which the epoch ends (exclusive); `i64::MAX` for the newest epoch.
     pub end_offset: i64,
-    /// Its number.
+    /// The epoch number.
     pub epoch: i32,
-    /// Its first byte.
+    /// The commit log offset at which the epoch starts.
     pub start_offset: i64,
 }
 
@@ -18,14 +18,14 @@ pub struct EpochEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EpochEntryCache {
-    /// Id.
+    /// The broker id.
     pub broker_id: i64,
-    /// Name.
+    /// The broker name.
     pub broker_name: String,
     /// Cluster.
     pub cluster_name: String,
-    /// Oldest first.
+    /// The epochs, oldest first.
     pub epoch_list: Vec<EpochEntry>,
-    /// The end of the log.
+    /// The max offset of the commit log.
     pub max_offset: i64,
 }

@@ -1,4 +1,4 @@
-//! Consumer groups: 200, 201, 225, 300, 345, 352, 353.
+//! Bodies for subscription groups (request codes 200, 201, 225, 300, 345, 352, 353).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::heartbeat::SubscriptionData;
 pub struct SubscriptionGroupConfig {
     /// Attributes.
     pub attributes: BTreeMap<String, String>,
-    /// Broker id to read from.
+    /// The id of the broker that consumers should pull from.
     pub broker_id: i64,
     /// Whether the group may consume as broadcast.
     pub consume_broadcast_enable: bool,
@@ -23,15 +23,15 @@ pub struct SubscriptionGroupConfig {
     pub consume_from_min_enable: bool,
     /// Ordered consumption.
     pub consume_message_orderly: bool,
-    /// Minutes a message may be consumed.
+    /// The time limit for consuming one message, in minutes.
     pub consume_timeout_minute: i32,
-    /// Name.
+    /// The group name.
     pub group_name: String,
     /// Delays between retries.
     pub group_retry_policy: GroupRetryPolicy,
     /// System flag.
     pub group_sys_flag: i32,
-    /// Whether members are told about each other at once.
+    /// Whether consumers are notified immediately when the group's membership changes.
     pub notify_consumer_ids_changed_enable: bool,
     /// Retries before the dead letter queue.
     pub retry_max_times: i32,
@@ -71,13 +71,13 @@ impl Default for SubscriptionGroupConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GroupRetryPolicy {
-    /// Delays of type CUSTOMIZED; absent means Java's levels.
+    /// The delays for type CUSTOMIZED; if absent, Java's delay levels apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub customized_retry_policy: Option<CustomizedRetryPolicy>,
-    /// Delays of type EXPONENTIAL; absent means Java's.
+    /// The delays for type EXPONENTIAL; if absent, Java's defaults apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exponential_retry_policy: Option<ExponentialRetryPolicy>,
-    /// Which of the two.
+    /// Selects which of the two policies applies.
     #[serde(rename = "type")]
     pub kind: GroupRetryPolicyType,
 }
@@ -107,9 +107,9 @@ pub struct CustomizedRetryPolicy {
 pub struct ExponentialRetryPolicy {
     /// Milliseconds before the first retry.
     pub initial: i64,
-    /// Most milliseconds.
+    /// The maximum delay in milliseconds.
     pub max: i64,
-    /// Factor from one to the next.
+    /// The factor by which the delay grows with each retry.
     pub multiplier: i64,
 }
 
@@ -129,7 +129,7 @@ pub struct SimpleSubscriptionData {
     pub expression_type: String,
     /// Topic.
     pub topic: String,
-    /// Version.
+    /// The version of the subscription.
     pub version: i64,
 }
 
@@ -147,7 +147,7 @@ pub struct SubscriptionGroupList {
 pub struct SubscriptionGroupTable {
     /// Version of the table.
     pub data_version: DataVersion,
-    /// Topics a group may not read: group to topic to bits.
+    /// Read prohibitions: maps group, then topic, to a bit set.
     pub forbidden_table: BTreeMap<String, BTreeMap<String, i32>>,
     /// Groups by name.
     pub subscription_group_table: BTreeMap<String, SubscriptionGroupConfig>,
@@ -179,7 +179,7 @@ pub struct GroupForbidden {
 pub struct QuerySubscription {
     /// Consumer group.
     pub group: String,
-    /// Its subscription.
+    /// The group's subscription to the topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subscription_data: Option<SubscriptionData>,
     /// Topic.

@@ -1,4 +1,4 @@
-//! What clients say about themselves: 34, 38, 46.
+//! Bodies for client heartbeats, consumer lists and configuration checks (request codes 34, 38, 46).
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ pub struct HeartbeatData {
     pub heartbeat_fingerprint: i32,
     /// Producer groups.
     pub producer_data_set: Vec<ProducerData>,
-    /// Version 2: subscriptions are left out, those of the last full heartbeat stay.
+    /// In a version 2 heartbeat: the subscriptions are omitted, and those of the last full heartbeat still apply.
     pub without_sub: bool,
 }
 
@@ -33,17 +33,17 @@ pub struct ProducerData {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerData {
-    /// Where a group without progress starts.
+    /// Where the group starts if it has no consumer offset.
     pub consume_from_where: ConsumeFromWhere,
-    /// Who decides when to read.
+    /// Pull, push or POP consumption.
     pub consume_type: ConsumeType,
     /// Group.
     pub group_name: String,
-    /// Each message to one or to all.
+    /// Clustering or broadcasting.
     pub message_model: MessageModel,
     /// Subscriptions.
     pub subscription_data_set: Vec<SubscriptionData>,
-    /// Unit mode.
+    /// Java's unit mode flag.
     pub unit_mode: bool,
 }
 
@@ -51,18 +51,18 @@ pub struct ConsumerData {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum ConsumeFromWhere {
-    /// The end.
+    /// Start at the queue's max offset.
     #[default]
     ConsumeFromLastOffset,
-    /// Deprecated form of the end.
+    /// Deprecated; starts at the max offset.
     ConsumeFromLastOffsetAndFromMinWhenBootFirst,
-    /// Deprecated form of the start.
+    /// Deprecated; starts at the min offset.
     ConsumeFromMinOffset,
-    /// Deprecated form of the end.
+    /// Deprecated; starts at the max offset.
     ConsumeFromMaxOffset,
-    /// The start.
+    /// Start at the queue's min offset.
     ConsumeFromFirstOffset,
-    /// A time.
+    /// Start at a given time.
     ConsumeFromTimestamp,
 }
 
@@ -70,12 +70,12 @@ pub enum ConsumeFromWhere {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum ConsumeType {
-    /// The application pulls.
+    /// Pull consumer: the application fetches messages.
     ConsumeActively,
-    /// The client pushes to the application.
+    /// Push consumer: the client library fetches messages and passes them to the application.
     #[default]
     ConsumePassively,
-    /// The broker keeps the progress.
+    /// POP consumer: the broker tracks the consumer offset.
     ConsumePop,
 }
 
@@ -83,9 +83,9 @@ pub enum ConsumeType {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum MessageModel {
-    /// Each message to all members.
+    /// Every consumer in the group receives each message.
     Broadcasting,
-    /// Each message to one member.
+    /// One consumer in the group receives each message.
     #[default]
     Clustering,
     /// Lite topics (5.5).
@@ -96,7 +96,7 @@ pub enum MessageModel {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SubscriptionData {
-    /// Filtered by a class; no longer served.
+    /// Whether the subscription filters by a Java class, which is no longer supported.
     pub class_filter_mode: bool,
     /// Java hashes of `tags_set`.
     pub code_set: BTreeSet<i32>,

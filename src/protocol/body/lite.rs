@@ -1,4 +1,4 @@
-//! Subscriptions to lite topics (200071, which has no header).
+//! Bodies for subscriptions to lite topics (request code 200071, which has no header).
 
 use serde::{Deserialize, Serialize};
 
@@ -16,20 +16,20 @@ pub struct LiteSubscriptions {
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct LiteSubscription {
-    /// What is to happen.
+    /// The kind of change.
     pub action: LiteAction,
-    /// To whose subscription.
+    /// The client whose subscription changes.
     pub client_id: String,
-    /// In which group.
+    /// The client's consumer group.
     pub group: String,
-    /// With which lite topics.
+    /// The lite topics that the action applies to.
     pub lite_topic_set: Vec<String>,
-    /// Where to begin in those that are added.
+    /// Where consumption starts in newly added lite topics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offset_option: Option<OffsetOption>,
-    /// Their parent topic.
+    /// The parent topic of the lite topics.
     pub topic: String,
-    /// The client's count of its changes.
+    /// The client's change counter for its subscription.
     pub version: i64,
 }
 
@@ -38,14 +38,14 @@ pub struct LiteSubscription {
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[non_exhaustive]
 pub enum LiteAction {
-    /// These too.
+    /// Adds the listed lite topics to the subscription.
     #[default]
     PartialAdd,
-    /// These no longer.
+    /// Removes the listed lite topics from the subscription.
     PartialRemove,
-    /// Exactly these.
+    /// Replaces the subscription with the listed lite topics.
     CompleteAdd,
-    /// None.
+    /// Removes the whole subscription.
     CompleteRemove,
 }
 
@@ -53,10 +53,10 @@ pub enum LiteAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct OffsetOption {
-    /// What the value means.
+    /// Determines how `value` is interpreted.
     #[serde(rename = "type")]
     pub kind: OffsetKind,
-    /// The value.
+    /// A policy, offset, message count or timestamp, depending on `kind`.
     pub value: i64,
 }
 
@@ -65,12 +65,13 @@ pub struct OffsetOption {
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[non_exhaustive]
 pub enum OffsetKind {
-    /// 0 where the group has stopped, 1 at the oldest message, 2 behind the newest.
+    /// The value is a policy: 0 resumes at the group's consumer offset, 1 starts at the oldest message, 2 starts after
+    /// the newest.
     Policy,
-    /// At this offset.
+    /// The value is a queue offset.
     Offset,
-    /// So many messages before the end.
+    /// The value is a number of messages before the end of the queue.
     TailN,
-    /// At this time.
+    /// The value is a timestamp.
     Timestamp,
 }

@@ -1,4 +1,4 @@
-//! Queues locked for ordered consumption (41 and 42, which have no header).
+//! Bodies for the queue locks of ordered consumption (request codes 41 and 42, which have no header).
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use super::MessageQueue;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LockRequest {
-    /// Who locks.
+    /// The client that locks or unlocks the queues.
     pub client_id: String,
-    /// For which group.
+    /// The client's consumer group.
     pub consumer_group: String,
-    /// Which queues.
+    /// The queues to lock or unlock.
     pub mq_set: BTreeSet<MessageQueue>,
-    /// Whether the replicas of the broker are not to be asked.
+    /// Whether to apply the request to this broker only, without contacting its replicas.
     pub only_this_broker: bool,
 }
 
@@ -24,7 +24,7 @@ pub struct LockRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LockResponse {
-    /// Which queues.
+    /// The queues that the client holds a lock on.
     #[serde(rename = "lockOKMQSet")]
     pub locked: BTreeSet<MessageQueue>,
 }

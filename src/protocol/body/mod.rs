@@ -1,7 +1,8 @@
 //! Bodies that are JSON (the registration compressed, the timer checkpoint as numbers), one file per subject.
 //!
-//! Read with [`json::from_java`](super::json::from_java), written with [`json::to_java`](super::json::to_java). Struct fields stand in
-//! the alphabetical order of their JSON names, which is the order fastjson writes; absent members take Java's defaults; unknown members are ignored.
+//! Read with [`json::from_java`](super::json::from_java), written with [`json::to_java`](super::json::to_java). Struct
+//! fields stand in the alphabetical order of their JSON names, which is the order fastjson writes; absent members take
+//! Java's defaults; unknown members are ignored.
 
 pub mod assignment;
 pub mod connection;

@@ -12,13 +12,14 @@ use crate::protocol::pop::Source;
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct BatchAckRequest {
-    /// One for each checkpoint.
+    /// The acknowledgements, one entry per checkpoint.
     pub acks: Vec<BatchAck>,
     /// The broker that the handles name.
     pub broker_name: String,
 }
 
-/// Java: `BatchAck`. But for the bits, group and topic, the fields are those of a handle.
+/// Acknowledgements for one checkpoint. Java: `BatchAck`. Except for the bits, group and topic, the fields come from
+/// the receipt handle.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -29,22 +30,22 @@ pub struct BatchAck {
     /// Consumer group.
     #[serde(rename = "c", alias = "consumerGroup")]
     pub group: String,
-    /// Milliseconds.
+    /// The invisible time in milliseconds.
     #[serde(rename = "it", alias = "invisibleTime")]
     pub invisible_time: i64,
-    /// Since when the messages are invisible.
+    /// The time at which the messages became invisible.
     #[serde(rename = "pt", alias = "popTime")]
     pub pop_time: i64,
     /// Queue.
     #[serde(rename = "q", alias = "queueId")]
     pub queue: i32,
-    /// Which topic holds the messages.
+    /// Whether the messages are stored in the topic itself or in a retry topic.
     #[serde(rename = "r", alias = "retry")]
     pub source: Source,
     /// The queue of the revive topic.
     #[serde(rename = "rq", alias = "reviveQueueId")]
     pub revive_queue: i32,
-    /// Where the checkpoint begins.
+    /// The start offset of the checkpoint.
     #[serde(rename = "so", alias = "startOffset")]
     pub start: i64,
     /// The topic that was popped.
@@ -76,15 +77,15 @@ mod base64_text {
     }
 }
 
-/// The body of a record of the revive topic. Java's `PopCheckPoint`, `AckMsg` and `BatchAckMsg` have their key in common; the record's tag says
-/// which of them it is.
+/// The body of a revive topic record. It covers Java's `PopCheckPoint`, `AckMsg` and `BatchAckMsg`, which share their
+/// key fields; the record's tag identifies the type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ReviveBody<'a> {
-    /// The message of an ack; -1 in a batch.
+    /// The queue offset that an ack acknowledges; -1 in a batch ack.
     #[serde(rename = "ao", alias = "ackOffset", skip_serializing_if = "Option::is_none")]
     pub acked: Option<i64>,
-    /// The messages of a batch ack.
+    /// The queue offsets that a batch ack acknowledges.
     #[serde(rename = "aol", alias = "ackOffsetList", skip_serializing_if = "Vec::is_empty")]
     pub all_acked: Vec<i64>,
     /// A bit for each message of a checkpoint that was acknowledged before it was written.
@@ -94,7 +95,7 @@ pub(crate) struct ReviveBody<'a> {
     pub broker_name: Cow<'a, str>,
     #[serde(rename = "c", alias = "consumerGroup")]
     pub group: Cow<'a, str>,
-    /// Of each message of a checkpoint from `start`; without them the messages follow each other.
+    /// The distance of each checkpointed message from `start`. If empty, the offsets are consecutive.
     #[serde(rename = "d", skip_serializing_if = "Vec::is_empty")]
     pub distances: Vec<i64>,
     #[serde(rename = "it", skip_serializing_if = "Option::is_none")]
@@ -111,32 +112,32 @@ pub(crate) struct ReviveBody<'a> {
     pub suspended: Option<bool>,
     #[serde(rename = "t", alias = "topic")]
     pub topic: Cow<'a, str>,
-    /// Ours. Java passes it over.
+    /// Extra fields of mqcontainer, which Java ignores.
     #[serde(rename = "x", skip_serializing_if = "Option::is_none")]
     pub extras: Option<CheckpointExtras<'a>>,
 }
 
-/// What a checkpoint of ours says besides. A list has an entry for each message, or none when there is nothing to say.
+/// The fields that mqcontainer adds to a checkpoint. Each list either has one entry per message or is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct CheckpointExtras<'a> {
     /// `attemptId` of the pop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<Cow<'a, str>>,
-    /// Where each message was copied to before its file was deleted.
+    /// The location to which each message was copied before its commit log file was deleted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<Option<i64>>,
     /// The ordered message was acknowledged, but an earlier one was not yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deferred: bool,
-    /// Where the group goes on in the queue.
+    /// The queue offset at which the group continues to pop.
     pub next: i64,
-    /// None of the messages lies before this place of the log.
+    /// A lower bound on the commit log offsets of the messages.
     pub physical: i64,
-    /// How often each was given out again from its place.
+    /// How often each message was redelivered from its original queue position.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repeats: Vec<i32>,
-    /// The pop time of each one's first handle.
+    /// The pop time of each message's first handle.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub since: Vec<i64>,
 }

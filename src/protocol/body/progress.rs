@@ -1,4 +1,4 @@
-//! Progress of groups: 43, 45, 208, 220, 221, 222, 223, 308, 317.
+//! Bodies for consumer offsets and consumption statistics (request codes 43, 45, 208, 220, 221, 222, 223, 308, 317).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::protocol::json::object_keys;
 pub struct ConsumeStats {
     /// Messages per second.
     pub consume_tps: f64,
-    /// Progress in each queue.
+    /// The offsets of each queue.
     #[serde(with = "object_keys")]
     pub offset_table: BTreeMap<MessageQueue, OffsetWrapper>,
 }
@@ -39,7 +39,7 @@ pub struct OffsetWrapper {
 pub struct ConsumeStatsList {
     /// Address of the broker.
     pub broker_addr: String,
-    /// One map per group, with one entry: its progress topic by topic.
+    /// One single-entry map per group, from the group name to its statistics for each topic.
     pub consume_stats_list: Vec<BTreeMap<String, Vec<ConsumeStats>>>,
     /// Messages not consumed.
     pub total_diff: i64,
@@ -51,7 +51,7 @@ pub struct ConsumeStatsList {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResetOffsetBody {
-    /// New progress in each queue.
+    /// The new consumer offset of each queue.
     #[serde(with = "object_keys")]
     pub offset_table: BTreeMap<MessageQueue, i64>,
 }
@@ -60,7 +60,7 @@ pub struct ResetOffsetBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResetOffsetBodyForC {
-    /// New progress in each queue.
+    /// The new consumer offset of each queue.
     pub offset_table: Vec<MessageQueueForC>,
 }
 
@@ -70,7 +70,7 @@ pub struct ResetOffsetBodyForC {
 pub struct MessageQueueForC {
     /// Name of the broker.
     pub broker_name: String,
-    /// New progress.
+    /// The new consumer offset.
     pub offset: i64,
     /// Queue id.
     pub queue_id: i32,
@@ -94,13 +94,13 @@ impl From<&ResetOffsetBody> for ResetOffsetBodyForC {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerStatusBody {
-    /// Progress in each queue by client (223).
+    /// The consumer offsets of each client (223).
     pub consumer_table: BTreeMap<String, QueueOffsets>,
-    /// Progress in each queue (221).
+    /// The consumer offset of each queue (221).
     pub message_queue_table: QueueOffsets,
 }
 
-/// Progress in each queue, a map with queues as keys.
+/// Consumer offsets by queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct QueueOffsets(#[serde(with = "object_keys")] pub BTreeMap<MessageQueue, i64>);
@@ -113,7 +113,7 @@ pub struct ConsumerOffsetTable {
     pub data_version: DataVersion,
     /// `topic@group` to queue to offset.
     pub offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
-    /// The same for pulled messages (5.5).
+    /// Pull offsets, keyed like `offset_table` (5.5).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pull_offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
 }

@@ -1,15 +1,15 @@
-//! Where the queues of a broker end: between brokers of ours, `codes::own::QUEUE_ENDS`.
+//! Body of `codes::own::QUEUE_ENDS`, in which one mqcontainer broker sends the max offsets of its queues to another.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The ends of all queues that ever had a message.
+/// The max offsets of all queues that ever had a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QueueEnds {
-    /// The number of the next message, by topic and queue.
+    /// The queue offset of the next message, by topic and queue id.
     pub ends: BTreeMap<String, BTreeMap<i32, i64>>,
-    /// Every message before this place of the log is counted.
+    /// The commit log offset up to which `ends` accounts for all messages.
     pub position: i64,
 }

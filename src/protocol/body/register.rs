@@ -5,8 +5,8 @@
 //!   | length i32, filter servers JSON | from version 5.0.0 on: mappings i32, (length i32, TopicQueueMappingInfo JSON)*
 //! ```
 //!
-//! Invariant: at most [`INFLATED_MAX`] bytes come out of a compressed body, and no length in it is believed before its bytes
-//! are there.
+//! Invariant: at most [`INFLATED_MAX`] bytes come out of a compressed body, and no length in it is believed before its
+//! bytes are there.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -34,13 +34,13 @@ pub struct RegisterBrokerBody {
     pub topic_config_serialize_wrapper: TopicConfigAndMapping,
 }
 
-/// Why a registration cannot be read.
+/// An error in decoding or encoding a registration.
 #[derive(Debug, thiserror::Error)]
 pub enum RegisterError {
-    /// A JSON part.
+    /// A JSON part is invalid.
     #[error(transparent)]
     Json(#[from] JsonError),
-    /// Not zlib.
+    /// The zlib data is invalid.
     #[error("compressed registration: {0}")]
     Inflate(std::io::Error),
     /// More than [`INFLATED_MAX`].
@@ -59,7 +59,7 @@ pub enum RegisterError {
         /// Bytes left.
         left: usize,
     },
-    /// A topic's line.
+    /// A topic's line is malformed.
     #[error("compressed registration: topic {0:?}")]
     Topic(String),
 }
@@ -175,7 +175,8 @@ fn topic_line(topic: &TopicConfig) -> String {
     format!("{topic_name} {read_queue_nums} {write_queue_nums} {perm} {filter_type} {attributes}")
 }
 
-/// `TopicConfig.decode`; attributes that cannot be read (a blank within them, to Java) are left out.
+/// Parses a topic line like `TopicConfig.decode`. Unreadable attributes (for Java, those that contain a space) are
+/// dropped.
 fn read_topic_line(line: &str) -> Option<TopicConfig> {
     let mut fields = line.splitn(6, ' ');
     Some(TopicConfig {

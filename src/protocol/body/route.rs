@@ -1,6 +1,6 @@
-//! Where topics and brokers are: 105, 106, 901.
+//! Bodies for topic routes and cluster membership (request codes 105, 106, 901).
 //!
-//! Broker ids are quoted as keys; Go takes `brokerAddrs` apart as text and needs it compact.
+//! Broker ids are quoted when used as keys. The Go client parses `brokerAddrs` as text and needs it without whitespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ pub struct TopicRouteData {
     pub broker_datas: Vec<BrokerData>,
     /// Address to filter servers; empty today.
     pub filter_server_table: BTreeMap<String, Vec<String>>,
-    /// `broker:queues;...`; absent unless set, Java's static topics need it so.
+    /// The ordered topic configuration, `broker:queues;...`. It must be absent unless set, because Java's static topics
+    /// rely on that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order_topic_conf: Option<String>,
     /// Queues by broker.
@@ -30,9 +31,9 @@ pub struct TopicRouteData {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerData {
-    /// Id to address.
+    /// Maps broker id to address.
     pub broker_addrs: BTreeMap<i64, String>,
-    /// Name.
+    /// The broker name.
     pub broker_name: String,
     /// Cluster.
     pub cluster: String,
@@ -51,11 +52,11 @@ pub struct QueueData {
     pub broker_name: String,
     /// Bits 4 read, 2 write, 1 inherit.
     pub perm: i32,
-    /// Queues to read.
+    /// The number of read queues.
     pub read_queue_nums: i32,
     /// System flag.
     pub topic_sys_flag: i32,
-    /// Queues to write.
+    /// The number of write queues.
     pub write_queue_nums: i32,
 }
 
@@ -73,9 +74,9 @@ pub struct ClusterInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerMemberGroup {
-    /// Id to address.
+    /// Maps broker id to address.
     pub broker_addrs: BTreeMap<i64, String>,
-    /// Name.
+    /// The broker name.
     pub broker_name: String,
     /// Cluster.
     pub cluster: String,

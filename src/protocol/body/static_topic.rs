@@ -1,4 +1,4 @@
-//! Static (logical queue) topics: their mapping is carried along, not served.
+//! Bodies for static (logical queue) topics. mqcontainer passes their mappings on but does not serve such topics.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ pub struct TopicQueueMappingDetail {
     pub dirty: bool,
     /// Version of the mapping.
     pub epoch: i64,
-    /// Where each logical queue has been.
+    /// The history of physical queues for each logical queue.
     pub hosted_queues: BTreeMap<i32, Vec<LogicQueueMappingItem>>,
     /// `__global__` unless the topic is mapped within another scope.
     pub scope: String,
@@ -92,9 +92,9 @@ pub struct LogicQueueMappingItem {
     pub queue_id: i32,
     /// First physical offset.
     pub start_offset: i64,
-    /// When it ended, -1 unknown.
+    /// The time at which this mapping ended; -1 if unknown.
     pub time_of_end: i64,
-    /// When it started, -1 unknown.
+    /// The time at which this mapping started; -1 if unknown.
     pub time_of_start: i64,
 }
 

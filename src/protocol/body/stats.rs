@@ -1,4 +1,4 @@
-//! Numbers and tables: 28, 219, 315, 907.
+//! Bodies for broker statistics, key-value tables and HA status (request codes 28, 219, 315, 907).
 
 use std::collections::BTreeMap;
 
@@ -28,11 +28,11 @@ pub struct BrokerStatsData {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BrokerStatsItem {
-    /// Average per event.
+    /// The average value per event.
     pub avgpt: f64,
     /// Total.
     pub sum: i64,
-    /// Per second.
+    /// The rate per second.
     pub tps: f64,
 }
 
@@ -44,11 +44,11 @@ pub struct HaRuntimeInfo {
     pub ha_client_runtime_info: HaClientRuntimeInfo,
     /// A master's links to its slaves.
     pub ha_connection_info: Vec<HaConnectionRuntimeInfo>,
-    /// Slaves that keep up.
+    /// The number of slaves that are in sync.
     pub in_sync_slave_nums: i32,
     /// Whether this is a master.
     pub master: bool,
-    /// End of the master's log.
+    /// The max offset of the master's commit log.
     pub master_commit_log_max_offset: i64,
 }
 
@@ -58,13 +58,13 @@ pub struct HaRuntimeInfo {
 pub struct HaConnectionRuntimeInfo {
     /// Address of the slave.
     pub addr: String,
-    /// Bytes behind.
+    /// The slave's replication lag in bytes.
     pub diff: i64,
-    /// Whether it keeps up.
+    /// Whether the slave is in sync.
     pub in_sync: bool,
-    /// End of its log.
+    /// The commit log offset that the slave has acknowledged.
     pub slave_ack_offset: i64,
-    /// Where the next bytes start.
+    /// The commit log offset of the next transfer.
     pub transfer_from_where: i64,
     /// Bytes per second.
     pub transferred_byte_in_second: i64,
@@ -83,9 +83,9 @@ pub struct HaClientRuntimeInfo {
     /// Address of the master.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_addr: Option<String>,
-    /// How far the master's log is on disk.
+    /// The offset up to which the master's commit log is flushed.
     pub master_flush_offset: i64,
-    /// End of the log.
+    /// The max offset of the slave's commit log.
     pub max_offset: i64,
     /// Bytes per second.
     pub transferred_byte_in_second: i64,

@@ -12,7 +12,7 @@ use crate::protocol::codes::{language, version};
 use crate::protocol::ids::Millis;
 use crate::protocol::json::{from_java, to_java};
 
-/// Reads `java`, compares the value and writes it again: `written` is what comes out.
+/// Asserts that `java` decodes to `value`, and that `value` encodes to `written` and decodes from it.
 fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(java: &str, value: &T, written: &str) {
     assert_eq!(&from_java::<T>(java.as_bytes()).unwrap(), value);
     assert_eq!(String::from_utf8(to_java(value)).unwrap(), written);

@@ -1,4 +1,4 @@
-//! Exact timer messages as brokers tell each other of them: 60, 61.
+//! Bodies in which brokers exchange the state of timer messages (request codes 60, 61).
 
 use std::collections::BTreeMap;
 
@@ -7,23 +7,24 @@ use serde::{Deserialize, Serialize};
 use super::data_version::DataVersion;
 use crate::protocol::ids::Millis;
 
-/// How far a broker is with timer messages (60). Java: `TimerCheckpoint.encode`, 7 big-endian 64-bit numbers and no JSON.
+/// A broker's progress with timer messages (60). Java: `TimerCheckpoint.encode`, which is 7 big-endian 64-bit numbers
+/// and not JSON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimerCheckpoint {
-    /// What was due up to then has been delivered.
+    /// All messages due up to this time have been delivered.
     pub last_read: Millis,
     /// Bytes of the timer log that are on disk.
     pub log_flushed: i64,
-    /// The next message of the timer topic to look at.
+    /// The queue offset of the next message to process in the timer topic.
     pub queue_offset: i64,
-    /// The same at the master, as a slave knows it.
+    /// The master's `queue_offset`, as last known to a slave.
     pub master_queue_offset: i64,
-    /// A master that is back takes over the checkpoint of a slave unless its own version is higher.
+    /// The checkpoint's version. A returning master adopts a slave's checkpoint unless its own version is higher.
     pub version: DataVersion,
 }
 
 impl TimerCheckpoint {
-    /// What stands at the beginning of these bytes, and the rest of them.
+    /// Decodes the checkpoint at the start of `bytes`, and returns it with the remaining bytes.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<(TimerCheckpoint, &[u8])> {
         let numbers: &[[u8; 8]; 7] = bytes.as_chunks().0.first_chunk()?;
@@ -36,7 +37,7 @@ impl TimerCheckpoint {
         ))
     }
 
-    /// The body.
+    /// Encodes the checkpoint as a response body.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let DataVersion { counter, state_version, timestamp } = self.version;
@@ -51,7 +52,7 @@ impl TimerCheckpoint {
 pub struct TimerMetrics {
     /// The version of the table.
     pub data_version: DataVersion,
-    /// By topic.
+    /// The pending timer messages by topic.
     pub timing_count: BTreeMap<String, TimerCount>,
 }
 
@@ -59,7 +60,7 @@ pub struct TimerMetrics {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TimerCount {
-    /// Messages.
+    /// The number of pending timer messages.
     pub count: i64,
     /// When the number changed last.
     pub time_stamp: i64,

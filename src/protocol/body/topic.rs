@@ -1,4 +1,4 @@
-//! Topics: 17, 18, 21, 202, 206, 303, 351.
+//! Bodies for topic configuration and statistics (request codes 17, 18, 21, 202, 206, 303, 351).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,15 +20,15 @@ pub struct TopicConfig {
     pub order: bool,
     /// Bits 4 read, 2 write, 1 inherit.
     pub perm: i32,
-    /// Queues to read.
+    /// The number of read queues.
     pub read_queue_nums: i32,
     /// Kind of tags.
     pub topic_filter_type: TopicFilterType,
-    /// Name.
+    /// The topic name.
     pub topic_name: String,
     /// System flag.
     pub topic_sys_flag: i32,
-    /// Queues to write.
+    /// The number of write queues.
     pub write_queue_nums: i32,
 }
 
@@ -117,10 +117,10 @@ pub struct TopicConfigAndMapping {
 /// Java: `TopicConfigAndQueueMapping` (351).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicConfigAndDetail {
-    /// The topic's own members.
+    /// The topic's configuration, flattened into the same JSON object.
     #[serde(flatten)]
     pub config: TopicConfig,
-    /// Its mapping.
+    /// The topic's static-topic mapping, if it has one.
     #[serde(rename = "mappingDetail", skip_serializing_if = "Option::is_none", default)]
     pub mapping_detail: Option<TopicQueueMappingDetail>,
 }
@@ -129,7 +129,7 @@ pub struct TopicConfigAndDetail {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicList {
-    /// A broker to ask for more.
+    /// The address of a broker to query for further topics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broker_addr: Option<String>,
     /// Topics.
@@ -140,7 +140,7 @@ pub struct TopicList {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicStatsTable {
-    /// Ends of each queue.
+    /// The min and max offsets of each queue.
     #[serde(with = "object_keys")]
     pub offset_table: BTreeMap<MessageQueue, TopicOffset>,
     /// Messages per second.
@@ -155,7 +155,7 @@ pub struct TopicOffset {
     pub last_update_timestamp: i64,
     /// One past the last message.
     pub max_offset: i64,
-    /// First message kept.
+    /// The queue offset of the oldest retained message.
     pub min_offset: i64,
 }
 
@@ -163,11 +163,11 @@ pub struct TopicOffset {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeTimeSpan {
-    /// One per queue.
+    /// The time spans, one per queue.
     pub consume_time_span_set: Vec<QueueTimeSpan>,
 }
 
-/// Java: `QueueTimeSpan`; its three derived texts are left out, readers compute them.
+/// Java: `QueueTimeSpan`, without its three derived strings, which readers compute themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QueueTimeSpan {

@@ -1,12 +1,13 @@
-//! Entries of a DLedger log (Java: `DLedgerEntryCoder`; the checks are those of `DLedgerMmapFileStore.recover`, and more). Pure.
+//! Parser for the entries of a Java DLedger log (`DLedgerEntryCoder`). It makes the checks of
+//! `DLedgerMmapFileStore.recover` and more, and does no I/O.
 //!
 //! ```text
-//!   0 magic i32   4 size i32, this head included   8 index i64   16 term i64   24 pos i64   32 channel i32
-//!  36 chain crc i32   40 body crc i32   44 body size i32   48 body: one record of the commit log, PHYSICALOFFSET = pos + 48
+//!   0 magic i32   4 size i32, including this header   8 index i64   16 term i64   24 pos i64   32 channel i32
+//!  36 chain crc i32   40 body crc i32   44 body size i32   48 body: one commit log record, PHYSICALOFFSET = pos + 48
 //! ```
 //!
-//! At the end of a file stands `-1 i32, remaining i32`. Both CRCs of the head are 0: DLedger never computes them, so a body is checked by
-//! the record's own.
+//! A file ends with the filler `-1 i32, remaining i32`. Both CRCs in the header are 0 because DLedger never computes
+//! them, so a body is checked with the record's own CRC.
 
 #[cfg(test)]
 pub(crate) mod testing;
@@ -16,33 +17,33 @@ use crate::protocol::record::{BodyCrc, RecordError, RecordView};
 
 /// Bytes before the body.
 pub(crate) const HEADER_BYTES: usize = 48;
-/// Bytes of the filler that have a meaning; so many are always left at the end of a file.
+/// Size of the end-of-file filler's two fields. At least this many bytes are always left at the end of a file.
 const BLANK_BYTES: usize = 8;
 
 const MAGIC_BLANK: i32 = -1;
 const MAGIC_MESSAGE: i32 = 1;
-/// DLedger 0.4: an entry by which a leader commits what is older.
+/// DLedger 0.4: a no-op entry with which a leader commits older entries.
 const MAGIC_NOOP: i32 = 2;
 /// DLedger 0.4: a change of members.
 const MAGIC_MEMBERSHIP_CHANGE: i32 = 3;
 
-/// Where an entry stands among all of a group: later in an election's eyes if its term is, then if its index is.
+/// The term and index of an entry. Ids are ordered as in a Raft election: by term, then by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EntryId {
     pub(crate) term: i64,
     pub(crate) index: i64,
 }
 
-/// What an entry is for.
+/// The type of an entry's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EntryKind {
-    /// It carries a message.
+    /// A commit log record.
     Message,
-    /// It carries something of DLedger's own.
+    /// DLedger's internal data: a no-op or a membership change.
     Internal,
 }
 
-/// One entry.
+/// A parsed DLedger entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry<'a> {
     pub(crate) id: EntryId,
@@ -51,45 +52,45 @@ pub(crate) struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// Bytes of head and body.
+    /// Returns the size of header and body in bytes.
     pub(crate) fn size(&self) -> usize {
         HEADER_BYTES + self.body.len()
     }
 }
 
-/// What stands at a position of a data file.
+/// The result of parsing at one position of a data file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ParsedEntry<'a> {
-    /// An entry that fits to the one before it.
+    /// A valid entry that follows the previous one.
     Entry(Entry<'a>),
     /// The file ends here.
     Blank,
-    /// Nothing was ever written.
+    /// Zeros: nothing was written at this position.
     Unwritten,
     /// The bytes end before the entry does.
     Incomplete {
         /// Bytes that must be there to decide.
         needed: usize,
     },
-    /// Anything else.
+    /// The bytes are corrupt.
     Corrupt(EntryCorruption),
 }
 
-/// Why bytes are no entry of their place.
+/// The reason why the bytes at a position are not a valid entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryCorruption {
-    /// Neither entry nor filler.
-    #[error("magic {0:#010X} is none of a DLedger entry")]
+    /// The magic number is that of neither an entry nor the end-of-file filler.
+    #[error("magic {0:#010X} is not that of a DLedger entry")]
     Magic(i32),
-    /// Its size cannot be.
+    /// The entry is smaller than its header or extends beyond the file.
     #[error("an entry of {size} bytes with {remaining} left in the file")]
     Size {
-        /// As stated.
+        /// The size stated in the header.
         size: i32,
         /// Bytes to the end of the file.
         remaining: usize,
     },
-    /// Its two sizes contradict each other.
+    /// The entry size and the body size contradict each other.
     #[error("an entry of {size} bytes with a body of {body}")]
     Body {
         /// Size of the entry.
@@ -97,52 +98,53 @@ pub enum EntryCorruption {
         /// Size of its body.
         body: i32,
     },
-    /// It belongs somewhere else.
-    #[error("it is the entry of position {0}")]
+    /// The position stated in the header differs from the entry's actual position.
+    #[error("the entry states position {0}, which is not where it is stored")]
     Position(i64),
-    /// It does not follow the one before it.
+    /// The index or term does not follow that of the previous entry.
     #[error("entry {found} of term {term} after entry {last} of term {last_term}")]
     Order {
-        /// Index of the one before.
+        /// Index of the previous entry.
         last: i64,
-        /// Its term.
+        /// Term of the previous entry.
         last_term: i64,
-        /// Index of this one.
+        /// Index of this entry.
         found: i64,
-        /// Its term.
+        /// Term of this entry.
         term: i64,
     },
     /// A filler that does not end with its file.
-    #[error("the end of the file is marked with {stated} bytes left, but {remaining} are")]
+    #[error("the end-of-file marker states {stated} remaining bytes, but {remaining} remain")]
     Blank {
-        /// Bytes by the filler.
+        /// The remaining bytes according to the filler.
         stated: i32,
         /// Bytes to the end of the file.
         remaining: usize,
     },
-    /// Fewer bytes than a filler has.
-    #[error("the file ends without a mark")]
+    /// Too few bytes remain in the file for the end-of-file filler.
+    #[error("the file ends without an end-of-file marker")]
     NoBlank,
-    /// What it carries is no record.
-    #[error("its message: {0}")]
+    /// The body is not a valid record.
+    #[error("invalid record in the entry: {0}")]
     Record(#[from] RecordError),
-    /// Its record is shorter than its body.
-    #[error("its message has {record} bytes, the entry's body {body}")]
+    /// The record is shorter than the entry's body.
+    #[error("the record has {record} bytes, but the entry's body has {body}")]
     RecordSize {
         /// Bytes of the record.
         record: usize,
         /// Bytes of the body.
         body: usize,
     },
-    /// Its record belongs somewhere else.
-    #[error("its message is the one of position {0}")]
+    /// The record's commit log offset differs from its actual position.
+    #[error("the record states commit log offset {0}, which is not where it is stored")]
     RecordPosition(PhysicalOffset),
-    /// Zeros where later entries say that there was one.
+    /// The position holds zeros although later entries exist.
     #[error("nothing was written here, but entries follow")]
     Hole,
 }
 
-/// Looks at what stands at `position`, with `room` bytes from there to the end of its file; `last` is the entry before it.
+/// Parses the entry at `position` and validates its record. `remaining` is the number of bytes to the end of the file,
+/// and `last` is the previous entry.
 pub(crate) fn parse(
     bytes: &[u8],
     position: PhysicalOffset,
@@ -158,7 +160,7 @@ pub(crate) fn parse(
     }
 }
 
-/// The same whatever entries carry: those of a Controller are no records.
+/// Like `parse`, but does not validate the body. A Controller's entries do not hold commit log records.
 pub(crate) fn parse_any(
     bytes: &[u8],
     position: PhysicalOffset,
@@ -224,7 +226,8 @@ fn check_record(body: &[u8], position: PhysicalOffset) -> Result<(), EntryCorrup
     Ok(())
 }
 
-/// Whether an entry later than `last` seems to begin here: enough to know that what stands before it is no torn end.
+/// Returns whether `bytes` start with a plausible header of an entry later than `last`. If so, invalid bytes before it
+/// are corruption and not a torn tail.
 pub(crate) fn looks_like_later_entry(bytes: &[u8], position: PhysicalOffset, last: Option<EntryId>) -> bool {
     matches!(read_i32(bytes, 0), Some(MAGIC_MESSAGE | MAGIC_NOOP | MAGIC_MEMBERSHIP_CHANGE))
         && read_i64(bytes, 24) == Some(position.0)
@@ -330,8 +333,11 @@ mod tests {
         let bytes = sample();
         assert!(looks_like_later_entry(&bytes[..48], POSITION, Some(LAST)));
         assert!(looks_like_later_entry(&bytes[..48], POSITION, None));
-        assert!(!looks_like_later_entry(&bytes[..48], POSITION + 1, Some(LAST)), "it is not where it says");
-        assert!(!looks_like_later_entry(&bytes[..48], POSITION, Some(EntryId { term: 3, index: 9 })), "it is older");
+        assert!(!looks_like_later_entry(&bytes[..48], POSITION + 1, Some(LAST)), "the header states another position");
+        assert!(
+            !looks_like_later_entry(&bytes[..48], POSITION, Some(EntryId { term: 3, index: 9 })),
+            "the entry is not later than the last one"
+        );
         assert!(!looks_like_later_entry(&bytes[..47], POSITION, Some(LAST)));
         assert!(!looks_like_later_entry(&[0; 48], PhysicalOffset(0), None));
     }

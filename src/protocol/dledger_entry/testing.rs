@@ -6,7 +6,7 @@ use super::EntryId;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{NewRecord, encode, patch};
 
-/// What the tests vary.
+/// The message fields that tests vary.
 pub(crate) struct Message<'a> {
     pub(crate) topic: &'a str,
     pub(crate) queue_offset: i64,
@@ -22,7 +22,7 @@ impl Default for Message<'_> {
     }
 }
 
-/// A record of this position.
+/// Encodes a record for the given commit log offset.
 pub(crate) fn record(position: i64, message: &Message<'_>) -> Vec<u8> {
     let host = "127.0.0.1:10911".parse().unwrap();
     let record = NewRecord {
@@ -44,12 +44,12 @@ pub(crate) fn record(position: i64, message: &Message<'_>) -> Vec<u8> {
     bytes.to_vec()
 }
 
-/// A record of this position, topic and body.
+/// Encodes a record with the given commit log offset, topic and body.
 pub(crate) fn record_at(position: i64, topic: &str, body: &[u8]) -> Vec<u8> {
     record(position, &Message { topic, body, ..Message::default() })
 }
 
-/// An entry of this position around a body.
+/// Wraps `body` in a DLedger entry for the given position.
 pub(crate) fn encode_entry(magic: i32, id: EntryId, position: i64, body: &[u8]) -> Vec<u8> {
     let size = i32::try_from(body.len()).unwrap();
     let mut bytes = [magic, size + 48].map(i32::to_be_bytes).concat();

@@ -5,8 +5,8 @@
 //!   ( name length i16, name | value length i32, value )*
 //! ```
 //!
-//! An empty remark reads back as none, as in Java. An empty value stays an empty value here (Java reads null), because the
-//! signature of a request covers it as "".
+//! An empty remark reads back as none, as in Java. An empty value stays an empty value here (Java reads null), because
+//! the signature of a request covers it as "".
 
 use bytes::{BufMut, BytesMut};
 
@@ -98,8 +98,8 @@ impl<'h> Reader<'h> {
     }
 }
 
-/// Codes and versions are cut to 16 bits, as Java cuts them. A field whose name needs more than 32767 bytes cannot be
-/// written and is left out; Java has no such name.
+/// Truncates codes and versions to 16 bits, as Java does. A field whose name exceeds 32767 bytes cannot be encoded and
+/// is omitted; Java has no such name.
 pub(super) fn encode(command: &Command, out: &mut BytesMut) {
     out.put_i16(command.code as i16);
     out.put_u8(command.language);

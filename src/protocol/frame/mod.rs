@@ -1,15 +1,15 @@
-//! Bytes to frames and back, one at a time, from a buffer that grows as it likes.
+//! Incremental decoding and encoding of remoting frames.
 //!
 //! ```text
 //! | length i32 | word i32                      | header        | body ...  |
-//! |            | serialize type u8, length u24 | JSON / binary | as it is  |
+//! |            | serialize type u8, length u24 | JSON / binary | raw bytes |
 //! ```
 //!
-//! `length` counts what follows it. Follows Java's `NettyDecoder` and `RemotingCommand`.
+//! `length` counts the bytes that follow it. Follows Java's `NettyDecoder` and `RemotingCommand`.
 //!
-//! Invariants: a frame costs its bytes once, the body stays where it was read; a decision is made as soon as its bytes are
-//! there, so a hostile length is refused after four bytes and never allocated. Must not know what a code means, except that
-//! the binary header cuts codes to 16 bits.
+//! Invariants: the body is not copied out of the read buffer; each check is made as soon as its bytes have arrived, so
+//! a hostile length is rejected after four bytes and never allocated. The module must not interpret codes, except that
+//! the binary header truncates them to 16 bits.
 
 mod binary;
 mod json;
@@ -21,13 +21,13 @@ use super::command::{Body, Command, Serialization};
 /// Longest frame in bytes, its length word included: `com.rocketmq.remoting.frameMaxLength` of Java's decoder.
 pub const MAX_FRAME: usize = 16_777_216;
 
-/// Most header fields of one frame. Java has no limit; stock clients send about twenty.
+/// Maximum number of header fields in a frame. Java has no limit; stock clients send about twenty.
 pub const MAX_EXT_FIELDS: usize = 1024;
 
 /// Bytes before the header: length and header word.
 const PREFIX_BYTES: usize = 8;
 
-/// Why the bytes on a connection are not a frame; the connection cannot be understood any further and must be closed.
+/// An error in decoding a frame. The stream cannot be resynchronized, so the connection must be closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The first bytes are a TLS ClientHello.
@@ -119,7 +119,7 @@ pub fn decode(input: &mut BytesMut) -> Result<Option<Command>, FrameError> {
     Ok(Some(command))
 }
 
-/// The checked length word: bytes after itself, at least the header word.
+/// Reads and validates the length word, which counts the bytes after it and must at least cover the header word.
 fn frame_length(input: &[u8]) -> Result<Option<usize>, FrameError> {
     let Some(first) = word_at(input, 0) else {
         return Ok(None);
@@ -131,7 +131,8 @@ fn frame_length(input: &[u8]) -> Result<Option<usize>, FrameError> {
     }
 }
 
-/// What a length outside the limits really is: the usual wrong protocols all start with such a length.
+/// Turns an out-of-range length into a specific error. The first bytes of TLS, HTTP and the PROXY protocol all read as
+/// such a length.
 fn classify_invalid_length(first: [u8; 4]) -> FrameError {
     const OTHER_PROTOCOL_PREFIXES: [&[u8; 4]; 10] =
         [b"GET ", b"POST", b"PUT ", b"HEAD", b"DELE", b"OPTI", b"CONN", b"PRI ", b"PROX", b"\r\n\r\n"];
@@ -161,8 +162,9 @@ fn take_body(input: &mut BytesMut, start: usize, end: usize) -> Body {
 /// Appends the length word, the header word and the header of `command`, so that the pieces of the body can follow in
 /// the same vectored write without being copied.
 ///
-/// The length word counts the body. The caller keeps the frame within [`MAX_FRAME`] (a broker's answers are bounded by its transfer limits);
-/// a longer one would be refused by the peer. Panics if the header alone needs more than 24 bits of length, which no bounded remark can.
+/// The length word includes the body. The caller keeps the frame within [`MAX_FRAME`] (a broker's responses are bounded
+/// by its transfer limits); the peer would reject a longer one. Panics if the header's length needs more than 24 bits,
+/// which cannot happen with a bounded remark.
 pub fn encode_head(command: &Command, out: &mut BytesMut) {
     let start = out.len();
     out.put_u64(0);
@@ -190,7 +192,7 @@ pub fn encode(command: &Command, out: &mut BytesMut) {
     }
 }
 
-/// The whole frame as bytes of its own.
+/// Encodes the whole frame into a new buffer.
 #[must_use]
 pub fn encode_to_bytes(command: &Command) -> Bytes {
     let mut out = BytesMut::new();

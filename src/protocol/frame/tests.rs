@@ -88,7 +88,7 @@ fn json_is_read_as_tolerantly_as_by_java() {
 fn check_error(mut bytes: BytesMut, expected: &FrameError) {
     let before = bytes.clone();
     assert_eq!(decode(&mut bytes).as_ref(), Err(expected));
-    assert_eq!(bytes, before, "an error takes nothing");
+    assert_eq!(bytes, before, "an error must not consume input");
 }
 
 #[test]

@@ -1,10 +1,10 @@
-//! The broker itself and its peers: 26, 905, 906, 908, 1007.
+//! Headers for broker configuration and HA coordination (request codes 26, 905, 906, 908, 1007).
 
 use super::header;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
 header! {
-    /// Answer to 26 GET_BROKER_CONFIG; the body holds the properties.
+    /// Response to 26 GET_BROKER_CONFIG; the body holds the properties.
     BrokerConfigResponse<'a> = "GetBrokerConfigResponseHeader" {
         /// `DataVersion` as JSON.
         version: &'a str => "version",
@@ -12,7 +12,8 @@ header! {
 }
 
 header! {
-    /// From a NameServer: the smallest broker id of a name changed (905 NOTIFY_MIN_BROKER_ID_CHANGE).
+    /// A NameServer's notification that the smallest broker id in a replica group has changed (905
+    /// NOTIFY_MIN_BROKER_ID_CHANGE).
     MinBrokerIdChange<'a> = "NotifyMinBrokerIdChangeRequestHeader" {
         /// Smallest id now.
         min_broker_id: Option<BrokerId> => "minBrokerId",
@@ -28,11 +29,12 @@ header! {
 }
 
 header! {
-    /// Master and slave tell each other where they are (906 EXCHANGE_BROKER_HA_INFO), in both directions.
+    /// Exchanges HA addresses between master and slave (906 EXCHANGE_BROKER_HA_INFO). Request and response have the
+    /// same fields.
     ExchangeHaInfo<'a> = "ExchangeHAInfoRequestHeader, ExchangeHAInfoResponseHeader" {
         /// HA address of the master.
         master_ha_address: Option<&'a str> => "masterHaAddress",
-        /// How far the master's log is on disk.
+        /// The offset up to which the master's commit log is flushed.
         master_flush_offset: Option<PhysicalOffset> => "masterFlushOffset",
         /// Address of the master.
         master_address: Option<&'a str> => "masterAddress",
@@ -40,17 +42,17 @@ header! {
 }
 
 header! {
-    /// Answer to 1007 GET_BROKER_EPOCH_CACHE, of ours alone: Java's has no header.
+    /// Response to 1007 GET_BROKER_EPOCH_CACHE. Only mqcontainer sends it; Java's response has no header.
     EpochCacheResponse<'a> = "GetBrokerEpochCacheResponseHeader" {
-        /// Where the log can be fetched.
+        /// The HA address from which the commit log can be replicated.
         ha_server_address: Option<&'a str> => "haServerAddr",
     }
 }
 
 header! {
-    /// Forget how far the master's log was on disk (908 RESET_MASTER_FLUSH_OFFSET).
+    /// Resets the recorded flush offset of the master (908 RESET_MASTER_FLUSH_OFFSET).
     ResetMasterFlushOffsetRequest = "ResetMasterFlushOffsetHeader" {
-        /// New value.
+        /// The new flush offset.
         master_flush_offset: PhysicalOffset => "masterFlushOffset",
     }
 }

@@ -1,12 +1,14 @@
-//! Clients that come and go, and what a broker asks of them: 34, 35, 38, 40, 220, 221, 307, 309.
+//! Headers for client registration and for a broker's requests to clients (request codes 34, 35, 38, 40, 220, 221, 307,
+//! 309).
 
 use super::header;
 use crate::protocol::ids::Millis;
 
 header! {
-    /// Answer to 34 HEART_BEAT.
+    /// Response to 34 HEART_BEAT.
     HeartbeatResponse = "MixAll#IS_SUPPORT_HEART_BEAT_V2, MixAll#IS_SUB_CHANGE" {
-        /// Always true here: heartbeats with a fingerprint instead of subscriptions are understood.
+        /// Whether the broker supports heartbeats with a fingerprint instead of subscriptions. Always true in
+        /// mqcontainer.
         supports_v2: bool => "IS_SUPPORT_HEART_BEAT_V2",
         /// Whether the client has to send its subscriptions again.
         subscriptions_changed: bool => "IS_SUB_CHANGE",
@@ -26,15 +28,17 @@ header! {
 }
 
 header! {
-    /// A consumer group: 38 GET_CONSUMER_LIST_BY_GROUP, 40 NOTIFY_CONSUMER_IDS_CHANGED, 203 GET_CONSUMER_CONNECTION_LIST.
-    ConsumerGroupRequest<'a> = "GetConsumerListByGroupRequestHeader, NotifyConsumerIdsChangedRequestHeader, GetConsumerConnectionListRequestHeader" {
+    /// A consumer group: 38 GET_CONSUMER_LIST_BY_GROUP, 40 NOTIFY_CONSUMER_IDS_CHANGED, 203
+    /// GET_CONSUMER_CONNECTION_LIST.
+    ConsumerGroupRequest<'a> = "GetConsumerListByGroupRequestHeader, NotifyConsumerIdsChangedRequestHeader, \
+         GetConsumerConnectionListRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
     }
 }
 
 header! {
-    /// To a consumer: go on at the offsets in the body (220 RESET_CONSUMER_CLIENT_OFFSET).
+    /// Instructs a consumer to continue at the offsets in the body (220 RESET_CONSUMER_CLIENT_OFFSET).
     ResetClientOffsetRequest<'a> = "ResetOffsetRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
@@ -48,13 +52,14 @@ header! {
 }
 
 header! {
-    /// To a consumer: where are you (221 GET_CONSUMER_STATUS_FROM_CLIENT); to a broker: where are they (223).
+    /// Requests current offsets from a consumer (221 GET_CONSUMER_STATUS_FROM_CLIENT), or those of a group's consumers
+    /// through a broker (223).
     ConsumerStatusRequest<'a> = "GetConsumerStatusRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
         /// Consumer group.
         group: &'a str => "group",
-        /// Only this client.
+        /// Restricts the request to this client.
         client_address: Option<&'a str> => "clientAddr",
     }
 }
@@ -66,13 +71,14 @@ header! {
         consumer_group: &'a str => "consumerGroup",
         /// Client id.
         client_id: &'a str => "clientId",
-        /// With a dump of its threads.
+        /// Whether to include a thread dump.
         jstack_enable: bool => "jstackEnable" or false,
     }
 }
 
 header! {
-    /// Let one consumer consume one message (309 CONSUME_MESSAGE_DIRECTLY); the broker adds the record as body and forwards it.
+    /// Let one consumer consume one message (309 CONSUME_MESSAGE_DIRECTLY); the broker adds the record as body and
+    /// forwards it.
     ConsumeDirectlyRequest<'a> = "ConsumeMessageDirectlyResultRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",

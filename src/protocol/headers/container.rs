@@ -1,4 +1,4 @@
-//! The container's own port: 902 and 903.
+//! Headers of the container's own port (request codes 902 and 903).
 
 use super::header;
 use crate::protocol::ids::BrokerId;
@@ -14,11 +14,11 @@ header! {
 header! {
     /// Stop a broker (903 REMOVE_BROKER).
     RemoveBrokerRequest<'a> = "RemoveBrokerRequestHeader" {
-        /// Name.
+        /// The broker name.
         broker_name: &'a str => "brokerName",
         /// Cluster.
         broker_cluster_name: &'a str => "brokerClusterName",
-        /// Id.
+        /// The broker id.
         broker_id: BrokerId => "brokerId",
     }
 }

@@ -1,14 +1,16 @@
-//! Requests to a Controller (1001 to 1013), and its notice to brokers (1008). Heartbeats (904) have the header of `namesrv.rs`.
+//! Requests to a Controller (1001 to 1013), and its notice to brokers (1008). Heartbeats (904) have the header of
+//! `namesrv.rs`.
 
 use super::header;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
 header! {
-    /// A master asks for another SyncStateSet (1001); the body is that set, with the epoch of the one that it replaces.
+    /// A master's request to change the SyncStateSet (1001). The body is the new set, with the epoch of the set that it
+    /// replaces.
     AlterSyncStateSetRequest<'a> = "AlterSyncStateSetRequestHeader" {
         /// Name of the group.
         broker_name: &'a str => "brokerName",
-        /// Who asks.
+        /// The broker id of the requesting master.
         master_id: BrokerId => "masterBrokerId",
         /// The epoch in which it is master.
         master_epoch: i32 => "masterEpoch",
@@ -16,35 +18,36 @@ header! {
 }
 
 header! {
-    /// Answer to 1001; the body is the new set.
+    /// Response to 1001; the body is the new SyncStateSet.
     AlterSyncStateSetResponse = "AlterSyncStateSetResponseHeader" {
-        /// Its epoch.
+        /// The epoch of the new SyncStateSet.
         sync_state_set_epoch: i32 => "newSyncStateSetEpoch",
     }
 }
 
 header! {
-    /// A replica or an operator asks for an election (1002). Answered with [`MasterInfo`] and an `ElectMasterBody`.
+    /// Requests a master election (1002), from a replica or an operator. The response has [`MasterInfo`] and an
+    /// `ElectMasterBody`.
     ElectMasterRequest<'a> = "ElectMasterRequestHeader" {
         /// Cluster.
         cluster_name: Option<&'a str> => "clusterName",
         /// Name of the group.
         broker_name: &'a str => "brokerName",
-        /// Who asks, or who is to be elected.
+        /// The requesting replica, or the replica to elect.
         broker_id: Option<BrokerId> => "brokerId",
-        /// That replica and no other, also when the master lives.
+        /// Whether to elect exactly that replica, even if the master is alive.
         designate: bool => "designateElect" or false,
     }
 }
 
 header! {
-    /// A replica says its address (1003). Answered with [`MasterInfo`] and the SyncStateSet.
+    /// Registers a replica's address (1003). The response has [`MasterInfo`] and the SyncStateSet.
     RegisterReplicaRequest<'a> = "RegisterBrokerToControllerRequestHeader" {
         /// Cluster.
         cluster_name: &'a str => "clusterName",
         /// Name of the group.
         broker_name: &'a str => "brokerName",
-        /// The id that it has applied for.
+        /// The broker id that the replica obtained with request 1013.
         broker_id: BrokerId => "brokerId",
         /// Address for clients.
         broker_address: &'a str => "brokerAddress",
@@ -52,7 +55,7 @@ header! {
 }
 
 header! {
-    /// Who is master of a group (1004)? Answered with [`MasterInfo`] and the SyncStateSet.
+    /// Queries the master of a group (1004). The response has [`MasterInfo`] and the SyncStateSet.
     ReplicaInfoRequest<'a> = "GetReplicaInfoRequestHeader" {
         /// Name of the group.
         broker_name: &'a str => "brokerName",
@@ -60,29 +63,30 @@ header! {
 }
 
 header! {
-    /// Who is master: in the answers to 1002, 1003 and 1004, and in the notice to brokers (1008). Java leaves out what it does not know.
+    /// The current master, in the responses to 1002, 1003 and 1004 and in the notification to brokers (1008). Java
+    /// omits unknown values.
     MasterInfo<'a> = "ElectMasterResponseHeader, NotifyBrokerRoleChangedRequestHeader" {
-        /// Absent while there is none.
+        /// The master's broker id; absent while there is no master.
         master_id: Option<BrokerId> => "masterBrokerId",
-        /// Its address for clients.
+        /// The master's address for clients.
         master_address: Option<&'a str> => "masterAddress",
-        /// Rises with every election, and when the group loses its master.
+        /// The master epoch, which increases with every election and when the group loses its master.
         master_epoch: Option<i32> => "masterEpoch",
-        /// Rises with every change of the set.
+        /// The epoch of the SyncStateSet, which increases with every change.
         sync_state_set_epoch: Option<i32> => "syncStateSetEpoch",
     }
 }
 
 header! {
-    /// Answer to 1005, which has no fields: the Controllers and their leader.
+    /// The Controllers and their leader: the response to 1005, a request without fields.
     ControllerMetadata<'a> = "GetMetaDataResponseHeader" {
         /// Name of the Controllers' group.
         group: Option<&'a str> => "group",
-        /// Absent while there is none.
+        /// The leader's id; absent while there is no leader.
         leader_id: Option<&'a str> => "controllerLeaderId",
-        /// Where the leader answers.
+        /// The leader's address.
         leader_address: Option<&'a str> => "controllerLeaderAddress",
-        /// Whether it is the one that answers.
+        /// Whether the responding Controller is the leader.
         is_leader: bool => "isLeader" or false,
         /// `id:host:port;` for each Controller.
         peers: Option<&'a str> => "peers",
@@ -90,21 +94,22 @@ header! {
 }
 
 header! {
-    /// Forget replicas, or a whole group (1011).
+    /// Deletes the metadata of some replicas or of a whole group (1011).
     CleanBrokerDataRequest<'a> = "CleanControllerBrokerDataRequestHeader" {
         /// Cluster.
         cluster_name: Option<&'a str> => "clusterName",
         /// Name of the group.
         broker_name: &'a str => "brokerName",
-        /// Such as `1;2`; absent for the whole group.
+        /// The ids of the replicas to delete, such as `1;2`; absent for the whole group.
         broker_ids: Option<&'a str> => "brokerControllerIdsToClean",
-        /// Also those that send heartbeats.
+        /// Whether to delete replicas that are still sending heartbeats too.
         clean_living: bool => "isCleanLivingBroker" or false,
     }
 }
 
 header! {
-    /// A group: the request for its next free id (1012), and part of the answers to 1003, 1012 and 1013.
+    /// Identifies a replica group in the request for its next free id (1012), and in the responses to 1003, 1012 and
+    /// 1013.
     GroupName<'a> = "GetNextBrokerIdRequestHeader, ApplyBrokerIdResponseHeader" {
         /// Cluster.
         cluster_name: &'a str => "clusterName",
@@ -114,7 +119,7 @@ header! {
 }
 
 header! {
-    /// Answer to 1012.
+    /// Response to 1012 CONTROLLER_GET_NEXT_BROKER_ID.
     NextBrokerIdResponse = "GetNextBrokerIdResponseHeader" {
         /// The id to apply for.
         next_broker_id: BrokerId => "nextBrokerId",
@@ -128,29 +133,29 @@ header! {
         cluster_name: &'a str => "clusterName",
         /// Name of the group.
         broker_name: &'a str => "brokerName",
-        /// The id.
+        /// The broker id that the replica applies for.
         broker_id: BrokerId => "appliedBrokerId",
-        /// `address;millis`: who applies again with the same code gets the id again.
+        /// `address;millis`. A replica that applies again with the same code gets the same id.
         check_code: &'a str => "registerCheckCode",
     }
 }
 
 header! {
-    /// Of every request between Controllers of ours.
+    /// The header of every request between mqcontainer Controllers.
     PeerHeader<'a> = "ControllerPeerHeader" {
         /// `controllerDLegerGroup`.
         group: &'a str => "group",
-        /// Who speaks.
+        /// The sender's member id.
         from: i64 => "from",
-        /// Who is meant.
+        /// The recipient's member id.
         to: i64 => "to",
-        /// What the body is.
+        /// The type of the body.
         kind: &'a str => "kind",
         /// Term of the entry on the sender's disk.
         term: i32 => "term",
-        /// Its index.
+        /// The index of that entry.
         index: PhysicalOffset => "index",
-        /// Since the sender last heard a leader, or was one.
+        /// Milliseconds since the sender last had contact with a leader or was leader itself.
         leaderless_millis: i64 => "leaderlessMillis",
     }
 }

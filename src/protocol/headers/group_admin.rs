@@ -1,4 +1,5 @@
-//! Groups and their progress: 201, 204, 207, 208, 222, 308, 314, 343, 345, 352, 353. (203 and 223 stand in `client`.)
+//! Headers for administering groups and their offsets (request codes 201, 204, 207, 208, 222, 308, 314, 343, 345, 352,
+//! 353). Those of 203 and 223 are in `client`.
 
 use super::header;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
@@ -8,7 +9,7 @@ header! {
     DeleteGroupRequest<'a> = "DeleteSubscriptionGroupRequestHeader" {
         /// Consumer group.
         group_name: &'a str => "groupName",
-        /// And its progress.
+        /// Whether to delete the group's consumer offsets too.
         clean_offset: bool => "cleanOffset" or false,
     }
 }
@@ -26,7 +27,7 @@ header! {
 }
 
 header! {
-    /// Answer to 201 when a page was asked for.
+    /// Response to 201 when a page was requested.
     AllGroupConfigResponse = "GetAllSubscriptionGroupResponseHeader" {
         /// Groups in all pages.
         total_group_num: Option<i32> => "totalGroupNum",
@@ -42,7 +43,7 @@ header! {
 }
 
 header! {
-    /// How far a group has come (208 GET_CONSUME_STATS).
+    /// Queries a group's consumption statistics (208 GET_CONSUME_STATS).
     ConsumeStatsRequest<'a> = "GetConsumeStatsRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
@@ -62,7 +63,7 @@ header! {
 }
 
 header! {
-    /// Set the progress of a group (222 INVOKE_BROKER_TO_RESET_OFFSET).
+    /// Resets the consumer offsets of a group (222 INVOKE_BROKER_TO_RESET_OFFSET).
     ResetOffsetRequest<'a> = "ResetOffsetRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
@@ -70,9 +71,9 @@ header! {
         group: &'a str => "group",
         /// Only this queue; absent or -1 means all.
         queue_id: Option<QueueId> => "queueId",
-        /// To this offset; absent or -1 means by time.
+        /// The target offset; if absent or -1, `timestamp` decides.
         offset: Option<QueueOffset> => "offset",
-        /// To the first message from this time on; -1 means the end.
+        /// Resets to the first message at or after this time; -1 means the max offset.
         timestamp: Millis => "timestamp",
         /// Whether offsets may go back.
         is_force: bool => "isForce",
@@ -102,7 +103,7 @@ header! {
 }
 
 header! {
-    /// Copy the progress of a group (314 CLONE_GROUP_OFFSET).
+    /// Copies the consumer offsets of one group to another (314 CLONE_GROUP_OFFSET).
     CloneGroupOffsetRequest<'a> = "CloneGroupOffsetRequestHeader" {
         /// From this group.
         src_group: &'a str => "srcGroup",
@@ -122,7 +123,7 @@ header! {
         group: &'a str => "group",
         /// Topic.
         topic: &'a str => "topic",
-        /// New value; absent only asks.
+        /// The new value; if absent, the request only reads the current one.
         readable: Option<bool> => "readable",
     }
 }

@@ -1,70 +1,73 @@
-//! What our brokers and Controllers say to each other in further fields of Java's requests; Java passes them over. docs/deployment/controller-mode.md has the rules.
+//! Extra header fields that mqcontainer brokers and Controllers add to Java's requests to implement master leases. Java
+//! ignores them. docs/deployment/controller-mode.md describes the rules.
 
 use super::header;
 use crate::protocol::ids::BrokerId;
 
 header! {
-    /// Beside the header of a heartbeat (904), which then wants an answer.
+    /// The replica's state, added to a heartbeat (904). A heartbeat with these fields expects a response.
     ReplicaReport = "ReplicaReport" {
-        /// Drawn at each start.
+        /// The replica's incarnation id, chosen at random at each start.
         life: i64 => "life",
-        /// The newest master epoch that it obeys.
+        /// The newest master epoch that the replica has accepted.
         known_epoch: i32 => "knownEpoch",
-        /// It will never again write as master of this epoch, or of an earlier one.
+        /// The replica will never again write as master in this epoch or an earlier one.
         spent_epoch: i32 => "spentEpoch",
-        /// It may have lost bytes that it has acknowledged.
+        /// Whether the replica suspects log loss: it may have lost data that it has acknowledged.
         in_doubt: bool => "inDoubt" or false,
-        /// Its disk is full, or hangs.
+        /// Whether the replica is unfit to be master because its disk is full or stalled.
         unfit: bool => "unfit" or false,
-        /// This life is ending.
+        /// Whether the replica is shutting down.
         stopping: bool => "stopping" or false,
-        /// It is never to be elected.
+        /// Whether the replica is a learner, which must never be elected.
         learner: bool => "asyncLearner" or false,
     }
 }
 
 header! {
-    /// The answer of the Controllers' leader to such a heartbeat; the body is the SyncStateSet.
+    /// The Controller leader's response to a heartbeat that carries a `ReplicaReport`. The body is the SyncStateSet.
     LeaseResponse<'a> = "LeaseResponse" {
-        /// Rises with every election, and when the group loses its master.
+        /// The master epoch, which increases with every election and when the group loses its master.
         master_epoch: i32 => "masterEpoch",
-        /// Absent while there is no master.
+        /// The master's broker id; absent while there is no master.
         master_id: Option<BrokerId> => "masterBrokerId",
-        /// Its address for clients.
+        /// The master's address for clients.
         master_address: Option<&'a str> => "masterAddress",
-        /// The life in which it was elected; absent for a Java broker.
+        /// The incarnation id under which the master was elected; absent for a Java broker.
         master_life: Option<i64> => "masterLife",
-        /// For so long nobody else is elected; 0 for all but the master.
+        /// The lease duration, during which no other replica is elected; 0 unless the recipient is the master.
         lease_millis: i64 => "leaseMillis",
-        /// The master is to make way.
+        /// Whether the master must hand its role over to another replica.
         hand_over: bool => "handOver" or false,
         /// `enableElectUncleanMaster`.
         elects_unclean: bool => "electsUnclean" or false,
-        /// The replicas whose heartbeats come, such as `1;2`.
+        /// The ids of the replicas whose heartbeats are arriving, such as `1;2`.
         alive_ids: Option<&'a str> => "aliveBrokerIds",
     }
 }
 
 header! {
-    /// Beside the header of 1001; and of 1013, when a replica applies for the id that it has had.
+    /// Extra field of request 1001, and of request 1013 when a replica applies for its previous id.
     AlterFence = "AlterFence" {
-        /// The set may be the same as before: its new epoch voids the requests that are still on their way.
+        /// Whether this is a fencing request. The SyncStateSet may be unchanged; its new epoch invalidates requests
+        /// that are still in flight.
         fences: bool => "fences" or false,
     }
 }
 
 header! {
-    /// Beside the header of 906, question and answer, between two replicas of ours.
+    /// Extra fields of request 906 and its response between two mqcontainer replicas.
     ReplicaGreeting<'a> = "ReplicaGreeting" {
-        /// Who speaks.
+        /// The sender's broker id.
         broker_id: BrokerId => "brokerId",
-        /// The newest master epoch that it obeys.
+        /// The newest master epoch that the sender has accepted.
         master_epoch: i32 => "masterEpoch",
-        /// Where it takes requests.
+        /// The sender's remoting address.
         address: Option<&'a str> => "brokerAddr",
-        /// A master asks the other one not to lead for a moment; in the answer, it will not.
+        /// In a request, the master asks the peer not to become master for a short time. In a response, the peer
+        /// promises this.
         promise: bool => "promise" or false,
-        /// A master says that it relies on no promise that it has asked for so far.
+        /// Whether the master releases the peer from all promises that it has requested so far.
         releases: bool => "releases" or false,
     }
 }

@@ -1,4 +1,4 @@
-//! Lite topics: popping (200070) and a subscription that was taken away (200073).
+//! Headers for lite topics: popping (200070), revoked subscriptions (200073) and admin queries.
 
 use super::header;
 use crate::protocol::ids::{Millis, QueueId};
@@ -6,63 +6,65 @@ use crate::protocol::ids::{Millis, QueueId};
 header! {
     /// Take messages of the lite topics that a client has subscribed to (200070 POP_LITE_MESSAGE).
     PopLiteRequest<'a> = "PopLiteMessageRequestHeader" {
-        /// Whose subscriptions count.
+        /// The client whose subscriptions are popped.
         client_id: &'a str => "clientId",
-        /// Its group.
+        /// The client's consumer group.
         consumer_group: &'a str => "consumerGroup",
         /// The parent topic.
         topic: &'a str => "topic",
-        /// Messages at most.
+        /// The maximum number of messages.
         max_msg_num: i32 => "maxMsgNum",
-        /// Milliseconds until they come again.
+        /// Milliseconds until unacknowledged messages are redelivered.
         invisible_time: i64 => "invisibleTime",
-        /// Milliseconds to wait for one.
+        /// Milliseconds for which the broker may hold the request.
         poll_time: i64 => "pollTime" or 0,
         /// When the wait began, by the client's clock.
         born_time: i64 => "bornTime" or 0,
-        /// The same again gets the same messages.
+        /// Idempotency key: a repeated request with the same id gets the same messages.
         attempt_id: Option<&'a str> => "attemptId",
     }
 }
 
 header! {
-    /// What handles are made of; the body holds the records, each with its offset in `INNER_MULTI_QUEUE_OFFSET`.
+    /// The fields from which the client builds receipt handles. The body holds the records, each with its offset in
+    /// `INNER_MULTI_QUEUE_OFFSET`.
     PopLiteResponse<'a> = "PopLiteMessageResponseHeader" {
-        /// Since when they are invisible.
+        /// The time at which the messages became invisible.
         pop_time: Millis => "popTime",
-        /// For how many milliseconds.
+        /// How long the messages stay invisible, in milliseconds.
         invisible_time: i64 => "invisibleTime",
-        /// That of ordered pops.
+        /// The revive queue id, which is always the one that marks ordered pops.
         revive_qid: QueueId => "reviveQid",
-        /// An entry for each record, with `;` between them, that ends with how often it was given out before.
+        /// One `;`-separated entry per record, ending with the number of its earlier deliveries.
         order_count_info: Option<&'a str> => "orderCountInfo",
     }
 }
 
 header! {
-    /// Another client has a lite topic of an exclusive group now (200073 NOTIFY_UNSUBSCRIBE_LITE, one-way).
+    /// Notifies a client that another client of its exclusive group has taken over a lite topic (200073
+    /// NOTIFY_UNSUBSCRIBE_LITE, one-way).
     UnsubscribeLite<'a> = "NotifyUnsubscribeLiteRequestHeader" {
-        /// Which.
+        /// The lite topic that was taken over.
         lite_topic: &'a str => "liteTopic",
-        /// In which group.
+        /// The consumer group.
         consumer_group: &'a str => "consumerGroup",
-        /// Who has lost it.
+        /// The client that has lost the subscription.
         client_id: &'a str => "clientId",
     }
 }
 
 header! {
-    /// What mqadmin asks about (200074 to 200079); each code has the fields that it needs.
+    /// The lite topic queries of mqadmin (200074 to 200079). Each code uses only the fields that it needs.
     LiteInfoRequest<'a> = "GetLiteClientInfoRequestHeader and its like" {
-        /// The topic that has lite topics.
+        /// The parent topic.
         topic: &'a str => "parentTopic" | "topic" or "",
-        /// One of them.
+        /// A lite topic of the parent topic.
         lite_topic: &'a str => "liteTopic" or "",
         /// Consumer group.
         group: &'a str => "group" or "",
-        /// One of its clients.
+        /// A client of the group.
         client_id: &'a str => "clientId" or "",
-        /// Entries of a list at most.
+        /// The maximum number of entries in a returned list.
         max_count: i32 => "maxCount" | "topK" or 1000,
     }
 }

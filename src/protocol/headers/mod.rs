@@ -4,9 +4,10 @@
 //! ExtFields --decode--> XRequest<'_> (borrows the texts) --> requests/       requests/ --> XResponse --encode--> ExtFields
 //! ```
 //!
-//! Each struct names its Java class; each field its Java name, which is the name on the wire. As in Java, unknown fields are ignored, an
-//! absent optional field is `None`, booleans are true only for "true" in any case. Unlike Java, a required field that is
-//! missing or no number is an error that says which one and what was there, not a log line and a null.
+//! Each struct names its Java class; each field its Java name, which is the name on the wire. As in Java, unknown
+//! fields are ignored, an absent optional field is `None`, booleans are true only for "true" in any case. Unlike Java,
+//! a required field that is missing or no number is an error that says which one and what was there, not a log line and
+//! a null.
 
 pub mod broker_admin;
 pub mod client;
@@ -29,7 +30,7 @@ pub mod transaction;
 use super::command::ExtFields;
 use super::ids::{BrokerId, Millis, PhysicalOffset, QueueId, QueueOffset};
 
-/// A header that does not hold what its request needs; answered with code 1 and this text.
+/// A missing or malformed header field. The response has code 1 and this error's text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// A required field is absent.
@@ -136,7 +137,7 @@ impl<'a, T: FieldValue<'a>> HeaderField<'a> for T {
 }
 
 impl<'a, T: FieldValue<'a>> HeaderField<'a> for Option<T> {
-    /// An empty text is an absent number: the binary codec cannot tell them apart.
+    /// An empty string counts as an absent number, because the binary codec cannot distinguish the two.
     fn decode_field(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError> {
         match text {
             None => Ok(None),
@@ -153,19 +154,19 @@ impl<'a, T: FieldValue<'a>> HeaderField<'a> for Option<T> {
 
 /// Defines one header: `Name<'a> = "JavaClass" { field: type => "javaName" [| "otherName"] [or default], }`.
 ///
-/// Decoding goes once over the fields and matches their names, so that it costs one comparison chain, not one search per
-/// field. Where two names are given both are read and the first is written.
+/// Decoding goes once over the fields and matches their names, so that it costs one comparison chain, not one search
+/// per field. Where two names are given both are read and the first is written.
 macro_rules! header {
     (
         $(#[$doc:meta])*
-        $name:ident $(<$life:lifetime>)? = $java:literal {
+        $name:ident $(<$lifetime:lifetime>)? = $java:literal {
             $($(#[$field_doc:meta])* $field:ident: $type:ty => $wire:literal $(| $other:literal)? $(or $default:literal)?,)*
         }
     ) => {
         $(#[$doc])*
         #[doc = concat!("\n\nJava: `", $java, "`.")]
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
-        pub struct $name $(<$life>)? {
+        pub struct $name $(<$lifetime>)? {
             $(
                 $(#[$field_doc])*
                 #[doc = concat!("`", $wire, "`.")]
@@ -173,12 +174,12 @@ macro_rules! header {
             )*
         }
 
-        impl $(<$life>)? $name $(<$life>)? {
+        impl $(<$lifetime>)? $name $(<$lifetime>)? {
             /// Reads the header fields.
             ///
             /// # Errors
-            /// A required field is missing, or a number is none.
-            pub fn decode(ext: &$($life)? $crate::protocol::command::ExtFields) -> Result<Self, $crate::protocol::headers::HeaderError> {
+            /// A required field is missing, or a numeric field is not a number.
+            pub fn decode(ext: &$($lifetime)? $crate::protocol::command::ExtFields) -> Result<Self, $crate::protocol::headers::HeaderError> {
                 $(let mut $field: Option<&str> = None;)*
                 for found in ext.fields() {
                     $(if found.is($wire) $(|| found.is($other))? {

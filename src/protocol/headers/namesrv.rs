@@ -1,4 +1,5 @@
-//! NameServer: 100-105, 205, 216, 219, 224, 322, 327, 901, 904. (217 takes `topic_admin::TopicRequest`.)
+//! Headers of NameServer requests (codes 100-105, 205, 216, 219, 224, 322, 327, 901, 904). Request 217 uses
+//! `topic_admin::TopicRequest`.
 
 use super::header;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
@@ -19,17 +20,17 @@ header! {
 header! {
     /// A broker and all its topics (103 REGISTER_BROKER).
     RegisterBrokerRequest<'a> = "RegisterBrokerRequestHeader" {
-        /// Name.
+        /// The broker name.
         broker_name: &'a str => "brokerName",
         /// Address for clients.
         broker_address: &'a str => "brokerAddr",
         /// Cluster.
         cluster_name: &'a str => "clusterName",
-        /// Address for slaves.
+        /// The HA address, to which slaves connect.
         ha_server_address: &'a str => "haServerAddr",
-        /// Id.
+        /// The broker id.
         broker_id: BrokerId => "brokerId",
-        /// After how long without a sign of life the broker is dropped.
+        /// Milliseconds without a heartbeat after which the broker is dropped.
         heartbeat_timeout_millis: Option<i64> => "heartbeatTimeoutMillis",
         /// Whether a slave may act as master; absent from brokers before 5.0.
         enable_acting_master: Option<bool> => "enableActingMaster",
@@ -43,7 +44,7 @@ header! {
 }
 
 header! {
-    /// Answer to 103, set for slaves only; the body is a `KvTable` of ordered topics.
+    /// Response to 103, set for slaves only; the body is a `KvTable` of ordered topics.
     RegisterBrokerResponse<'a> = "RegisterBrokerResponseHeader" {
         /// HA address of the master.
         ha_server_address: Option<&'a str> => "haServerAddr",
@@ -53,9 +54,10 @@ header! {
 }
 
 header! {
-    /// What only a NameServer of ours adds, when it refuses a master because another one of its name lives.
+    /// Extra field that an mqcontainer NameServer adds when it rejects a master because another master with the same
+    /// broker name is alive.
     SecondMasterResponse = "RegisterBrokerResponseHeader" {
-        /// The refused one has less in its log.
+        /// Whether the rejected master's commit log is behind that of the registered master.
         has_less: Option<bool> => "hasLess",
     }
 }
@@ -63,19 +65,19 @@ header! {
 header! {
     /// One broker: 104 UNREGISTER_BROKER, 322 QUERY_DATA_VERSION.
     BrokerRequest<'a> = "UnRegisterBrokerRequestHeader, QueryDataVersionRequestHeader" {
-        /// Name.
+        /// The broker name.
         broker_name: &'a str => "brokerName",
         /// Address for clients.
         broker_address: &'a str => "brokerAddr",
         /// Cluster.
         cluster_name: &'a str => "clusterName",
-        /// Id.
+        /// The broker id.
         broker_id: BrokerId => "brokerId",
     }
 }
 
 header! {
-    /// Answer to 322.
+    /// Response to 322 QUERY_DATA_VERSION.
     QueryDataVersionResponse = "QueryDataVersionResponseHeader" {
         /// Whether the broker has to register in full.
         changed: bool => "changed",
@@ -83,25 +85,25 @@ header! {
 }
 
 header! {
-    /// A sign of life (904 BROKER_HEARTBEAT), one way.
+    /// A broker's one-way heartbeat (904 BROKER_HEARTBEAT).
     BrokerHeartbeatRequest<'a> = "BrokerHeartbeatRequestHeader" {
         /// Cluster.
         cluster_name: &'a str => "clusterName",
         /// Address for clients.
         broker_address: &'a str => "brokerAddr",
-        /// Name.
+        /// The broker name.
         broker_name: &'a str => "brokerName",
-        /// Id.
+        /// The broker id.
         broker_id: Option<BrokerId> => "brokerId",
-        /// Epoch of the broker's log, to a controller.
+        /// The epoch of the broker's commit log; sent to a Controller.
         epoch: Option<i32> => "epoch",
-        /// End of the broker's log, to a controller.
+        /// The max offset of the broker's commit log; sent to a Controller.
         max_offset: Option<PhysicalOffset> => "maxOffset",
-        /// Confirmed end of the broker's log, to a controller.
+        /// The broker's confirm offset; sent to a Controller.
         confirm_offset: Option<PhysicalOffset> => "confirmOffset",
-        /// After how long without a sign of life the broker is dropped; spelled as in Java.
+        /// Milliseconds without a heartbeat after which the broker is dropped. The wire name keeps Java's misspelling.
         heartbeat_timeout_millis: Option<i64> => "heartbeatTimeoutMills",
-        /// Priority in elections, to a controller.
+        /// The broker's election priority; sent to a Controller.
         election_priority: Option<i32> => "electionPriority",
     }
 }
@@ -111,7 +113,7 @@ header! {
     BrokerMemberGroupRequest<'a> = "GetBrokerMemberGroupRequestHeader" {
         /// Cluster.
         cluster_name: &'a str => "clusterName",
-        /// Name.
+        /// The broker name.
         broker_name: &'a str => "brokerName",
     }
 }
@@ -127,25 +129,25 @@ header! {
 }
 
 header! {
-    /// A name of brokers: 205 WIPE_WRITE_PERM_OF_BROKER, 327 ADD_WRITE_PERM_OF_BROKER.
+    /// Identifies a replica group by broker name: 205 WIPE_WRITE_PERM_OF_BROKER, 327 ADD_WRITE_PERM_OF_BROKER.
     BrokerNameRequest<'a> = "WipeWritePermOfBrokerRequestHeader, AddWritePermOfBrokerRequestHeader" {
-        /// Name.
+        /// The broker name.
         broker_name: &'a str => "brokerName",
     }
 }
 
 header! {
-    /// Answer to 205.
+    /// Response to 205 WIPE_WRITE_PERM_OF_BROKER.
     WipeWritePermResponse = "WipeWritePermOfBrokerResponseHeader" {
-        /// Topics changed.
+        /// The number of topics changed.
         wipe_topic_count: i32 => "wipeTopicCount",
     }
 }
 
 header! {
-    /// Answer to 327.
+    /// Response to 327 ADD_WRITE_PERM_OF_BROKER.
     AddWritePermResponse = "AddWritePermOfBrokerResponseHeader" {
-        /// Topics changed.
+        /// The number of topics changed.
         add_topic_count: i32 => "addTopicCount",
     }
 }
@@ -173,7 +175,7 @@ header! {
 }
 
 header! {
-    /// Answer to 101.
+    /// Response to 101 GET_KV_CONFIG.
     KvResponse<'a> = "GetKVConfigResponseHeader" {
         /// Value.
         value: Option<&'a str> => "value",

@@ -1,11 +1,11 @@
-//! Progress of consumers and ends of queues: 14, 15, 29, 30, 31, 32.
+//! Headers for consumer offsets and queue offsets (request codes 14, 15, 29, 30, 31, 32).
 
 use super::{FieldValue, header};
 use crate::protocol::command::ExtFields;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
 header! {
-    /// Progress of a group in a queue (14 QUERY_CONSUMER_OFFSET).
+    /// Queries a group's consumer offset in a queue (14 QUERY_CONSUMER_OFFSET).
     QueryConsumerOffsetRequest<'a> = "QueryConsumerOffsetRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
@@ -13,21 +13,22 @@ header! {
         topic: &'a str => "topic",
         /// Queue.
         queue_id: QueueId => "queueId",
-        /// `Some(false)`: answer 22 rather than guess 0.
+        /// With `Some(false)`, a missing offset gives code 22 (`QUERY_NOT_FOUND`) instead of offset 0.
         set_zero_if_not_found: Option<bool> => "setZeroIfNotFound",
     }
 }
 
 header! {
-    /// An offset: answer to 14, 29, 30 and 31.
-    OffsetResponse = "QueryConsumerOffsetResponseHeader, SearchOffsetResponseHeader, GetMaxOffsetResponseHeader, GetMinOffsetResponseHeader" {
+    /// Response to requests 14, 29, 30 and 31.
+    OffsetResponse = "QueryConsumerOffsetResponseHeader, SearchOffsetResponseHeader, GetMaxOffsetResponseHeader, \
+         GetMinOffsetResponseHeader" {
         /// Queue offset.
         offset: QueueOffset => "offset",
     }
 }
 
 header! {
-    /// Keep the progress of a group in a queue (15 UPDATE_CONSUMER_OFFSET), usually one way.
+    /// Commits a group's consumer offset in a queue (15 UPDATE_CONSUMER_OFFSET), usually one-way.
     UpdateConsumerOffsetRequest<'a> = "UpdateConsumerOffsetRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
@@ -76,7 +77,7 @@ header! {
         queue_id: QueueId => "queueId",
         /// Store time.
         timestamp: Millis => "timestamp",
-        /// Which of equals; lower when absent.
+        /// Selects among messages with the same store time; `Lower` if absent.
         boundary: Option<Boundary> => "boundaryType",
         /// Lite topic (5.5).
         lite_topic: Option<&'a str> => "liteTopic",
@@ -84,7 +85,7 @@ header! {
 }
 
 header! {
-    /// One past the last message (30 GET_MAX_OFFSET).
+    /// Queries a queue's max offset, one past its last message (30 GET_MAX_OFFSET).
     MaxOffsetRequest<'a> = "GetMaxOffsetRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
@@ -96,7 +97,8 @@ header! {
 }
 
 header! {
-    /// The first message kept (31 GET_MIN_OFFSET) or its store time (32 GET_EARLIEST_MSG_STORETIME).
+    /// Queries a queue's min offset (31 GET_MIN_OFFSET) or the store time of its oldest message (32
+    /// GET_EARLIEST_MSG_STORETIME).
     QueueRequest<'a> = "GetMinOffsetRequestHeader, GetEarliestMsgStoretimeRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
@@ -106,7 +108,7 @@ header! {
 }
 
 header! {
-    /// Answer to 32.
+    /// Response to 32 GET_EARLIEST_MSG_STORETIME.
     EarliestStoreTimeResponse = "GetEarliestMsgStoretimeResponseHeader" {
         /// Store time of the first message kept; -1 when there is none.
         timestamp: Millis => "timestamp",

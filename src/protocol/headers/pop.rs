@@ -1,13 +1,13 @@
-//! Popping: 200050 to 200055.
+//! Headers for POP consumption (request codes 200050 to 200055).
 
 use super::header;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
 /// Values of [`PopRequest::init_mode`] (`ConsumeInitMode`): where a group begins in a queue that it has never read.
 pub mod init_mode {
-    /// With the oldest message.
+    /// Start with the oldest message.
     pub const MIN: i32 = 0;
-    /// With the newest one, unless the queue is young.
+    /// Start with the newest message, unless the queue is new.
     pub const MAX: i32 = 1;
 }
 
@@ -20,9 +20,9 @@ header! {
         topic: &'a str => "topic",
         /// Queue; below 0 for all of them.
         queue_id: QueueId => "queueId",
-        /// Most messages wanted, up to [`BATCH_MAX`](crate::protocol::pop::BATCH_MAX).
+        /// The maximum number of messages, up to [`BATCH_MAX`](crate::protocol::pop::BATCH_MAX).
         max_msg_nums: i32 => "maxMsgNums",
-        /// Milliseconds after which a message that was not acknowledged comes again.
+        /// Milliseconds after which an unacknowledged message is redelivered.
         invisible_time: i64 => "invisibleTime",
         /// Milliseconds for which the broker may hold the request.
         poll_time: i64 => "pollTime" or 0,
@@ -34,19 +34,21 @@ header! {
         exp_type: Option<&'a str> => "expType",
         /// Filter expression.
         exp: Option<&'a str> => "exp",
-        /// A queue gives out nothing more until what it gave out is acknowledged or visible again.
+        /// Whether the pop is ordered: a queue delivers nothing more until its delivered messages are acknowledged or
+        /// visible again.
         order: bool => "order" or false,
-        /// The same in a request that is repeated because its answer was lost.
+        /// Idempotency key, which stays the same when a request is retried after a lost response.
         attempt_id: Option<&'a str> => "attemptId",
     }
 }
 
 header! {
-    /// What handles are made of, see [`Receipts`](crate::protocol::pop::Receipts); the body holds the records.
+    /// The fields from which the client builds receipt handles, see [`Receipts`](crate::protocol::pop::Receipts). The
+    /// body holds the records.
     PopResponse<'a> = "PopMessageResponseHeader" {
         /// When the messages became invisible.
         pop_time: Millis => "popTime",
-        /// For how many milliseconds.
+        /// How long the messages stay invisible, in milliseconds.
         invisible_time: i64 => "invisibleTime",
         /// The queue of the revive topic that has their checkpoints.
         revive_qid: QueueId => "reviveQid",
@@ -56,13 +58,13 @@ header! {
         start_offset_info: Option<&'a str> => "startOffsetInfo",
         /// The offsets of the messages of each queue.
         msg_offset_info: Option<&'a str> => "msgOffsetInfo",
-        /// How often the messages of an ordered pop were given out before.
+        /// How often the messages of an ordered pop were delivered before.
         order_count_info: Option<&'a str> => "orderCountInfo",
     }
 }
 
 header! {
-    /// A popped message is done with (200051 ACK_MESSAGE).
+    /// Acknowledges a popped message (200051 ACK_MESSAGE).
     AckRequest<'a> = "AckMessageRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
@@ -72,7 +74,7 @@ header! {
         queue_id: QueueId => "queueId",
         /// The [`Handle`](crate::protocol::pop::Handle).
         extra_info: &'a str => "extraInfo",
-        /// The message.
+        /// The queue offset of the message.
         offset: QueueOffset => "offset",
         /// Lite topic (5.5).
         lite_topic: Option<&'a str> => "liteTopic",
@@ -80,7 +82,7 @@ header! {
 }
 
 header! {
-    /// A popped message is to come again sooner or later than was said (200053 CHANGE_MESSAGE_INVISIBLETIME).
+    /// Changes the invisible time of a popped message (200053 CHANGE_MESSAGE_INVISIBLETIME).
     ChangeInvisibleRequest<'a> = "ChangeInvisibleTimeRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
@@ -90,23 +92,24 @@ header! {
         queue_id: QueueId => "queueId",
         /// The [`Handle`](crate::protocol::pop::Handle).
         extra_info: &'a str => "extraInfo",
-        /// The message.
+        /// The queue offset of the message.
         offset: QueueOffset => "offset",
-        /// Milliseconds from now.
+        /// The new invisible time, in milliseconds from now.
         invisible_time: i64 => "invisibleTime",
         /// Lite topic (5.5).
         lite_topic: Option<&'a str> => "liteTopic",
-        /// Its coming again does not count as another attempt (5.5).
+        /// If set, the redelivery does not count as another attempt (5.5).
         suspend: bool => "suspend" or false,
     }
 }
 
 header! {
-    /// What the next handle is made of, see [`Handle::changed`](crate::protocol::pop::Handle::changed).
+    /// The fields from which the client builds the new receipt handle, see
+    /// [`Handle::changed`](crate::protocol::pop::Handle::changed).
     ChangeInvisibleResponse = "ChangeInvisibleTimeResponseHeader" {
-        /// Since when the message is invisible.
+        /// The start of the new invisible time.
         pop_time: Millis => "popTime",
-        /// For how many milliseconds.
+        /// The new invisible time in milliseconds.
         invisible_time: i64 => "invisibleTime",
         /// The queue of the revive topic that has its checkpoint.
         revive_qid: QueueId => "reviveQid",
@@ -114,7 +117,7 @@ header! {
 }
 
 header! {
-    /// Say when there is something to pop (200054 NOTIFICATION).
+    /// Long poll that returns when there are messages to pop (200054 NOTIFICATION).
     NotificationRequest<'a> = "NotificationRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
@@ -128,7 +131,7 @@ header! {
         born_time: i64 => "bornTime" or 0,
         /// For an ordered pop.
         order: bool => "order" or false,
-        /// That of the pop which is to follow.
+        /// The attempt id of the pop that will follow.
         attempt_id: Option<&'a str> => "attemptId",
         /// TAG or SQL92 (5.5).
         exp_type: Option<&'a str> => "expType",
@@ -140,15 +143,16 @@ header! {
 header! {
     /// Whether there is something to pop.
     NotificationResponse = "NotificationResponseHeader" {
-        /// There is.
+        /// Whether messages are available.
         has_msg: bool => "hasMsg",
-        /// The request was not held, because too many are.
+        /// Whether the broker did not hold the request because it already holds too many.
         polling_full: bool => "pollingFull" or false,
     }
 }
 
 header! {
-    /// Show what a pop would get, and take nothing (200052 PEEK_MESSAGE); answered with a [`PopResponse`].
+    /// Reads the messages that a pop would return, without making them invisible (200052 PEEK_MESSAGE). The response is
+    /// a [`PopResponse`].
     PeekRequest<'a> = "PeekMessageRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
@@ -156,7 +160,7 @@ header! {
         topic: &'a str => "topic",
         /// Queue; below 0 for all of them.
         queue_id: QueueId => "queueId",
-        /// Most messages wanted.
+        /// The maximum number of messages.
         max_msg_nums: i32 => "maxMsgNums",
     }
 }
@@ -174,25 +178,26 @@ header! {
 }
 
 header! {
-    /// So many pops are held.
+    /// Response to 200055 POLLING_INFO.
     PollingInfoResponse = "PollingInfoResponseHeader" {
-        /// Their number.
+        /// The number of pop requests that the broker holds.
         polling_num: i32 => "pollingNum",
     }
 }
 
 header! {
-    /// What a Proxy of ours adds to a pop. Java passes it over.
+    /// Extra field that an mqcontainer Proxy adds to a pop. Java ignores it.
     LeaseTime = "PopMessageRequestHeader" {
-        /// Stands for `invisibleTime` at a broker whose handles stay valid when they are extended; the answer says which one counts.
+        /// Replaces `invisibleTime` at a broker whose handles stay valid when they are extended. The response shows
+        /// which of the two was applied.
         lease_time: Option<i64> => "leaseTime",
     }
 }
 
 header! {
-    /// What a Proxy of ours adds to a change of the invisible time. Java passes it over.
+    /// Extra field that an mqcontainer Proxy adds to a change of the invisible time. Java ignores it.
     ExactHandle = "ChangeInvisibleTimeRequestHeader" {
-        /// Refuse it when the time was changed since this handle was made.
+        /// Whether to reject the request if the invisible time has changed since this handle was issued.
         exact_handle: bool => "exactHandle" or false,
     }
 }

@@ -1,4 +1,4 @@
-//! Pulling: 11 and 361.
+//! Headers for pulling messages (request codes 11 and 361).
 
 use super::header;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
@@ -12,13 +12,13 @@ header! {
         topic: &'a str => "topic",
         /// Queue.
         queue_id: QueueId => "queueId",
-        /// First message wanted.
+        /// The queue offset of the first message to read.
         queue_offset: QueueOffset => "queueOffset",
-        /// Most messages wanted.
+        /// The maximum number of messages.
         max_msg_nums: i32 => "maxMsgNums",
         /// Bits of `sys_flag::pull`.
         sys_flag: i32 => "sysFlag",
-        /// Progress to keep when bit 0 of `sysFlag` is set.
+        /// The consumer offset to commit if bit 0 of `sysFlag` is set.
         commit_offset: QueueOffset => "commitOffset",
         /// How long the broker may hold the request when bit 1 is set.
         suspend_timeout_millis: i64 => "suspendTimeoutMillis",
@@ -28,9 +28,9 @@ header! {
         sub_version: i64 => "subVersion",
         /// TAG or SQL92.
         expression_type: Option<&'a str> => "expressionType",
-        /// Most bytes wanted; Java brokers ignore it.
+        /// The maximum number of bytes; Java brokers ignore it.
         max_msg_bytes: Option<i32> => "maxMsgBytes",
-        /// Who asks: -1 or absent SDK, 0 to 2 kinds of proxy requests.
+        /// The origin of the request: -1 or absent for an SDK, 0 to 2 for the kinds of proxy requests.
         request_source: Option<i32> => "requestSource",
         /// The client behind a proxy; spelled as in Java.
         proxy_forward_client_id: Option<&'a str> => "proxyFrowardClientId",
@@ -40,13 +40,13 @@ header! {
 }
 
 header! {
-    /// Where to read on; the body holds the records.
+    /// Response to a pull; the body holds the records.
     PullResponse = "PullMessageResponseHeader" {
         /// Broker id to read from next.
         suggest_which_broker_id: i64 => "suggestWhichBrokerId",
-        /// Where to read on.
+        /// The queue offset for the next pull.
         next_begin_offset: QueueOffset => "nextBeginOffset",
-        /// First message kept.
+        /// The queue offset of the oldest retained message.
         min_offset: QueueOffset => "minOffset",
         /// One past the last message.
         max_offset: QueueOffset => "maxOffset",
@@ -56,7 +56,7 @@ header! {
         topic_sys_flag: Option<i32> => "topicSysFlag",
         /// System flag of the group.
         group_sys_flag: Option<i32> => "groupSysFlag",
-        /// Why code 16 was answered.
+        /// The reason for response code 16 (`NO_PERMISSION`).
         forbidden_type: Option<i32> => "forbiddenType",
     }
 }
@@ -76,7 +76,7 @@ pub mod forbidden_type {
 }
 
 impl PullRequest<'_> {
-    /// When a pull that is held from `now` on has to be answered.
+    /// Returns the deadline of a long poll that starts at `now`.
     #[must_use]
     pub fn hold_until(&self, now: Millis) -> Millis {
         now.plus(self.suspend_timeout_millis.max(0))

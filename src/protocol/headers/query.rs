@@ -1,4 +1,4 @@
-//! Finding single messages: 12 and 33.
+//! Headers for looking up messages by key or offset (request codes 12 and 33).
 
 use super::header;
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -13,13 +13,13 @@ header! {
         topic: &'a str => "topic",
         /// Key.
         key: &'a str => "key",
-        /// Most messages wanted.
+        /// The maximum number of messages.
         max_num: i32 => "maxNum",
         /// Earliest store time.
         begin_timestamp: Millis => "beginTimestamp",
         /// Latest store time.
         end_timestamp: Millis => "endTimestamp",
-        /// K, U or T (5.5).
+        /// The index to search: `K` for keys, `U` for unique keys, `T` for tags (5.5).
         index_type: Option<&'a str> => "indexType",
         /// Where the last page ended (5.5).
         last_key: Option<&'a str> => "lastKey",
@@ -29,21 +29,21 @@ header! {
 }
 
 header! {
-    /// How far the index goes; the body holds the records.
+    /// Response to a query by key, with the index's progress. The body holds the records.
     QueryMessageResponse = "QueryMessageResponseHeader" {
         /// Store time of the last indexed message.
         index_last_update_timestamp: Millis => "indexLastUpdateTimestamp",
-        /// Where the last indexed message lies.
+        /// The commit log offset of the last indexed message.
         index_last_update_offset: PhysicalOffset => "indexLastUpdatePhyoffset",
     }
 }
 
 header! {
-    /// One message by its place (33 VIEW_MESSAGE_BY_ID).
+    /// Reads one message by its commit log offset (33 VIEW_MESSAGE_BY_ID).
     ViewMessageRequest<'a> = "ViewMessageRequestHeader" {
-        /// Where the message lies in the commit log.
+        /// The commit log offset of the message.
         offset: PhysicalOffset => "offset",
-        /// Topic, of clients from 5.x on.
+        /// The topic; sent by clients from 5.x on.
         topic: Option<&'a str> => "topic",
     }
 }

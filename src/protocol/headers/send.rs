@@ -1,12 +1,12 @@
-//! Sending: 10, 310, 320, replies (324, 325, 326), giving back (36), recall (370).
+//! Headers for sends (request codes 10, 310, 320), replies (324, 325, 326), send-back (36) and recall (370).
 
 use super::{HeaderField, header};
 use crate::protocol::command::ExtFields;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 header! {
-    /// A message or a batch (10 SEND_MESSAGE with long names; 310 SEND_MESSAGE_V2 and 320 SEND_BATCH_MESSAGE with one letter each),
-    /// or a reply (324 SEND_REPLY_MESSAGE, 325 SEND_REPLY_MESSAGE_V2).
+    /// A message or a batch (10 SEND_MESSAGE with long names; 310 SEND_MESSAGE_V2 and 320 SEND_BATCH_MESSAGE with one
+    /// letter each), or a reply (324 SEND_REPLY_MESSAGE, 325 SEND_REPLY_MESSAGE_V2).
     ///
     /// Both spellings are read, whatever the code: no long name is one letter.
     SendRequest<'a> = "SendMessageRequestHeader, SendMessageRequestHeaderV2" {
@@ -28,11 +28,11 @@ header! {
         flag: i32 => "flag" | "h",
         /// Properties text (`properties`).
         properties: Option<&'a str> => "properties" | "i",
-        /// How often a consumer has given the message back.
+        /// The number of consumption retries so far.
         reconsume_times: Option<i32> => "reconsumeTimes" | "j",
         /// Unit mode, unused by brokers of today.
         unit_mode: bool => "unitMode" | "k" or false,
-        /// When to stop retrying.
+        /// The maximum number of consumption retries.
         max_reconsume_times: Option<i32> => "maxReconsumeTimes" | "l",
         /// Whether the body is a batch (`batch`).
         batch: bool => "batch" | "m" or false,
@@ -62,7 +62,7 @@ impl SendRequest<'_> {
 }
 
 header! {
-    /// Where a message went. `MSG_REGION` and `TRACE_ON` are set beside it.
+    /// Response to a send, with the message's location. The fields `MSG_REGION` and `TRACE_ON` are set separately.
     SendResponse<'a> = "SendMessageResponseHeader" {
         /// `offsetMsgId`, for a batch joined by commas.
         msg_id: &'a str => "msgId",
@@ -80,7 +80,7 @@ header! {
 }
 
 header! {
-    /// A reply for the client that has asked (326 PUSH_REPLY_MESSAGE_TO_CLIENT).
+    /// Pushes a reply message to the requesting client (326 PUSH_REPLY_MESSAGE_TO_CLIENT).
     PushReplyRequest<'a> = "ReplyMessageRequestHeader" {
         /// Group of the replier.
         producer_group: &'a str => "producerGroup",
@@ -98,7 +98,7 @@ header! {
         born_timestamp: Millis => "bornTimestamp",
         /// The user's flag.
         flag: i32 => "flag",
-        /// Properties text (`properties`); CORRELATION_ID says what was asked.
+        /// The encoded properties. `CORRELATION_ID` identifies the request.
         properties: Option<&'a str> => "properties",
         /// As in `SendRequest`.
         reconsume_times: Option<i32> => "reconsumeTimes",
@@ -116,19 +116,19 @@ header! {
 header! {
     /// A consumer gives a message back for a retry (36 CONSUMER_SEND_MSG_BACK).
     SendBackRequest<'a> = "ConsumerSendMsgBackRequestHeader" {
-        /// Where the message lies in the commit log.
+        /// The commit log offset of the message.
         offset: PhysicalOffset => "offset",
         /// Consumer group.
         group: &'a str => "group",
         /// 0 lets the broker choose, negative means the dead letter queue.
         delay_level: i32 => "delayLevel",
-        /// Id of the first message.
+        /// The id of the original message.
         origin_msg_id: Option<&'a str> => "originMsgId",
-        /// Topic of the first message.
+        /// The topic of the original message.
         origin_topic: Option<&'a str> => "originTopic",
         /// Unit mode.
         unit_mode: bool => "unitMode" or false,
-        /// When to stop retrying; of clients from 3.4.9 on.
+        /// The maximum number of consumption retries; sent by clients from 3.4.9 on.
         max_reconsume_times: Option<i32> => "maxReconsumeTimes",
     }
 }
@@ -140,13 +140,13 @@ header! {
         producer_group: Option<&'a str> => "producerGroup",
         /// Topic.
         topic: &'a str => "topic",
-        /// From the send response.
+        /// The recall handle from the send response.
         recall_handle: &'a str => "recallHandle",
     }
 }
 
 header! {
-    /// Answer to 370.
+    /// Response to 370 RECALL_MESSAGE.
     RecallResponse<'a> = "RecallMessageResponseHeader" {
         /// `UNIQ_KEY` of the recalled message.
         msg_id: &'a str => "msgId",

@@ -1,42 +1,43 @@
-//! A slave of ours and its master of ours: `codes::own::WATCH_TABLES`.
+//! Headers of `codes::own::WATCH_TABLES`, the long poll with which an mqcontainer slave watches its master's metadata
+//! tables.
 
 use super::header;
 use crate::protocol::ids::{BrokerId, Millis};
 
 header! {
-    /// Which tables a slave has; answered when the master has others, or after `wait_millis`.
+    /// The table versions that a slave has. The master responds when its versions differ, or after `wait_millis`.
     WatchTablesRequest = "WatchTablesRequest" {
-        /// The slave.
+        /// The slave's broker id.
         broker_id: BrokerId => "brokerId",
-        /// Which life of the master the numbers are of.
+        /// The master incarnation (its start time) that the change counters refer to.
         life: Millis => "life",
-        /// Changes of topics.
+        /// Change counter of the topic table.
         topics: i64 => "topics",
-        /// Changes of groups.
+        /// Change counter of the subscription group table.
         groups: i64 => "groups",
-        /// Changes of consumer offsets.
+        /// Change counter of the consumer offsets.
         consumer_offsets: i64 => "consumerOffsets",
-        /// Changes of delay offsets.
+        /// Change counter of the delay offsets.
         delay_offsets: i64 => "delayOffsets",
-        /// How long the answer may wait.
+        /// How long the master may hold the request.
         wait_millis: i64 => "waitMillis",
     }
 }
 
 header! {
-    /// Which tables the master has.
+    /// The master's current table versions.
     WatchTablesResponse = "WatchTablesResponse" {
-        /// When this life of the master began: its numbers begin anew with it.
+        /// The start time of this incarnation of the master. The change counters restart with each incarnation.
         life: Millis => "life",
-        /// Changes of topics.
+        /// Change counter of the topic table.
         topics: i64 => "topics",
-        /// Changes of groups.
+        /// Change counter of the subscription group table.
         groups: i64 => "groups",
-        /// Changes of consumer offsets.
+        /// Change counter of the consumer offsets.
         consumer_offsets: i64 => "consumerOffsets",
-        /// Changes of delay offsets.
+        /// Change counter of the delay offsets.
         delay_offsets: i64 => "delayOffsets",
-        /// The master hands over: all tables are to be fetched now, before the next question.
+        /// Whether the master is handing over its role. The slave must then fetch all tables before its next request.
         is_last: bool => "isLast" or false,
     }
 }

@@ -1,4 +1,4 @@
-//! Numbers about a broker: 315, 317, 321.
+//! Headers for broker statistics (request codes 315, 317, 321).
 
 use super::header;
 use crate::protocol::ids::QueueId;

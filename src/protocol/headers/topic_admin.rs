@@ -1,4 +1,4 @@
-//! Topics: 17, 21, 202, 215, 300, 303, 305, 351.
+//! Headers for topic administration (request codes 17, 21, 202, 215, 300, 303, 305, 351).
 
 use super::header;
 
@@ -9,9 +9,9 @@ header! {
         topic: &'a str => "topic",
         /// Topic to inherit from; sent by every client, unused by brokers.
         default_topic: Option<&'a str> => "defaultTopic",
-        /// Queues to read.
+        /// The number of read queues.
         read_queue_nums: i32 => "readQueueNums",
-        /// Queues to write.
+        /// The number of write queues.
         write_queue_nums: i32 => "writeQueueNums",
         /// Bits 4 read, 2 write, 1 inherit.
         perm: i32 => "perm",
@@ -23,14 +23,16 @@ header! {
         order: bool => "order" or false,
         /// Changes of attributes: `+name=value,-name`.
         attributes: Option<&'a str> => "attributes",
-        /// Past the checks of names.
+        /// Whether to bypass the name checks.
         force: bool => "force" or false,
     }
 }
 
 header! {
-    /// A topic: 202 GET_TOPIC_STATS_INFO, 215 DELETE_TOPIC_IN_BROKER, 300 QUERY_TOPIC_CONSUME_BY_WHO, 217 REGISTER_TOPIC_IN_NAMESRV.
-    TopicRequest<'a> = "GetTopicStatsInfoRequestHeader, DeleteTopicRequestHeader, QueryTopicConsumeByWhoRequestHeader, RegisterTopicRequestHeader" {
+    /// A topic: 202 GET_TOPIC_STATS_INFO, 215 DELETE_TOPIC_IN_BROKER, 300 QUERY_TOPIC_CONSUME_BY_WHO, 217
+    /// REGISTER_TOPIC_IN_NAMESRV.
+    TopicRequest<'a> = "GetTopicStatsInfoRequestHeader, DeleteTopicRequestHeader, QueryTopicConsumeByWhoRequestHeader, \
+         RegisterTopicRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
     }
@@ -49,7 +51,7 @@ header! {
 }
 
 header! {
-    /// Answer to 21 when a page was asked for.
+    /// Response to 21 when a page was requested.
     AllTopicConfigResponse = "GetAllTopicConfigResponseHeader" {
         /// Topics in all pages.
         total_topic_num: Option<i32> => "totalTopicNum",

@@ -1,26 +1,26 @@
-//! Transactions: their end (37), the broker's question for it (39), another round of questions (323).
+//! Headers for transactions: commit or rollback (request code 37), check-back (39) and resuming check-backs (323).
 
 use super::header;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 
 header! {
-    /// What is to become of a half message (37 END_TRANSACTION); stock clients expect no answer.
+    /// Commits or rolls back a half message (37 END_TRANSACTION). Stock clients expect no response.
     EndTransaction<'a> = "EndTransactionRequestHeader" {
         /// Topic of the message (5.x).
         topic: Option<&'a str> => "topic",
         /// Group of the producer, as in the message's PGROUP.
         producer_group: &'a str => "producerGroup",
-        /// Place of the half message in its queue.
+        /// The queue offset of the half message.
         tran_state_table_offset: QueueOffset => "tranStateTableOffset",
-        /// Where it lies in the commit log.
+        /// The commit log offset of the half message.
         commit_log_offset: PhysicalOffset => "commitLogOffset",
-        /// As the transaction bits of `sys_flag`: 8 commits, 12 rolls back, 0 does not know yet.
+        /// The outcome, encoded like the transaction bits of `sys_flag`: 8 commit, 12 rollback, 0 unknown.
         commit_or_rollback: i32 => "commitOrRollback",
-        /// Whether it answers a check.
+        /// Whether the request results from a check-back.
         from_transaction_check: bool => "fromTransactionCheck" or false,
         /// `UNIQ_KEY` of the message.
         msg_id: &'a str => "msgId",
-        /// From the answer to the send, or from the check.
+        /// The transaction id from the send response or the check-back.
         transaction_id: Option<&'a str> => "transactionId",
         /// The broker the client means (5.x).
         broker_name: Option<&'a str> => "bname",
@@ -28,31 +28,32 @@ header! {
 }
 
 header! {
-    /// A broker asks a producer about a half message (39 CHECK_TRANSACTION_STATE, one-way); the body is its record under its real topic.
+    /// A broker asks a producer about a half message (39 CHECK_TRANSACTION_STATE, one-way); the body is its record
+    /// under its real topic.
     CheckTransactionState<'a> = "CheckTransactionStateRequestHeader" {
         /// Topic of the message (5.x).
         topic: Option<&'a str> => "topic",
-        /// Place of the half message in its queue.
+        /// The queue offset of the half message.
         tran_state_table_offset: QueueOffset => "tranStateTableOffset",
-        /// Where it lies in the commit log.
+        /// The commit log offset of the half message.
         commit_log_offset: PhysicalOffset => "commitLogOffset",
         /// `UNIQ_KEY` of the message.
         msg_id: Option<&'a str> => "msgId",
-        /// The same.
+        /// The transaction id, which is also the `UNIQ_KEY`.
         transaction_id: Option<&'a str> => "transactionId",
-        /// The id that names its place.
+        /// The id that encodes the half message's storage location.
         offset_msg_id: Option<&'a str> => "offsetMsgId",
-        /// Who asks (5.x).
+        /// The name of the checking broker (5.x).
         broker_name: Option<&'a str> => "bname",
     }
 }
 
 header! {
-    /// A half message that was given up is to be checked again (323 RESUME_CHECK_HALF_MESSAGE).
+    /// Resumes check-backs for a half message that reached the check limit (323 RESUME_CHECK_HALF_MESSAGE).
     ResumeCheck<'a> = "ResumeCheckHalfMessageRequestHeader" {
         /// Topic of the message.
         topic: Option<&'a str> => "topic",
-        /// The id that names its place.
+        /// The `offsetMsgId` of the half message.
         msg_id: &'a str => "msgId",
     }
 }

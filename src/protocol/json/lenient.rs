@@ -1,15 +1,16 @@
-//! What fastjson makes of a value that is not of the field's type, because clients rely on it: the Go client's `codeSet` is
-//! numbers in quotes, the C++ client (Python and Node on top of it) writes `subVersion` in quotes and enums as ordinals.
+//! Lenient deserialization that coerces mistyped values as fastjson does. Clients rely on this: the Go client quotes
+//! the numbers in `codeSet`, and the C++ client (also used by Python and Node) quotes `subVersion` and writes enums as
+//! ordinals.
 //!
 //! ```text
-//!   wanted     given            taken as
+//!   expected   given            read as
 //!   number     "97"             97
 //!   bool       "true", 0, 1     true, false, true
 //!   string     97, true         "97", "true"
 //!   enum       1                the second constant
 //! ```
 //!
-//! All bodies are read this way, and by nothing else: each further way to read them would be compiled for all of their types.
+//! All bodies use only this deserializer, because every additional one would be compiled for every body type.
 
 use std::fmt;
 
@@ -25,7 +26,8 @@ pub(super) fn read<T: DeserializeOwned>(json: &[u8]) -> Result<T, serde_json::Er
     Ok(value)
 }
 
-/// A reader whose values are converted to what the type wants, and the members, elements and seeds through which that reaches the values inside.
+/// Wraps a deserializer so that values are coerced to the target type. It also wraps maps, sequences and seeds, so that
+/// coercion reaches nested values.
 struct Lenient<T>(T);
 
 macro_rules! convert {
@@ -44,7 +46,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Lenient<D> {
     convert!(deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 => Number);
     convert!(deserialize_str deserialize_string => Text);
 
-    /// Who wants no type in particular takes everything as it is.
+    /// Passes the value through unchanged, because there is no target type.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.0.deserialize_any(visitor)
     }
@@ -108,7 +110,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Lenient<A> {
     }
 }
 
-/// Keys are strings to JSON, and serde_json makes numbers of them where the type wants some.
+/// Map keys need no coercion: serde_json already parses them as numbers where the type requires it.
 impl<'de, A: MapAccess<'de>> MapAccess<'de> for Lenient<A> {
     type Error = A::Error;
 
@@ -121,7 +123,8 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Lenient<A> {
     }
 }
 
-/// Passes what its name says on to the visitor it holds; anything else is an error that tells what was expected.
+/// Defines a visitor that forwards the given `visit_*` methods to the wrapped visitor. Any other input is an error that
+/// names the expected type.
 macro_rules! visitor {
     ($name:ident { $($body:tt)* }) => {
         struct $name<V>(V);
@@ -248,7 +251,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for EnumVisitor<V> {
     fn visit_u64<E: Error>(self, ordinal: u64) -> Result<V::Value, E> {
         match u32::try_from(ordinal) {
             Ok(ordinal) => self.visitor.visit_enum(ordinal.into_deserializer()),
-            Err(_) => Err(E::custom(format_args!("{ordinal} is no constant of {}", self.name))),
+            Err(_) => Err(E::custom(format_args!("{ordinal} is not an ordinal of {}", self.name))),
         }
     }
 }

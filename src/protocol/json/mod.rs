@@ -1,9 +1,10 @@
 //! The JSON of Java's bodies (fastjson): read tolerantly, written as Java reads it.
 //!
-//! Beside standard JSON fastjson writes maps with numbers and even objects as keys: `{0:"x"}`, `{{"brokerName":"b",...}:5}`. Reading tries
-//! standard JSON first, which nearly every body is; only then the text is rewritten once: bare keys get quotes, object keys become
-//! strings that hold JSON, members that are null are left out (absent and null are the same to Java). Of a member that comes twice the last
-//! one counts. Values of another type than the field's are converted as fastjson does (`lenient`).
+//! Beside standard JSON fastjson writes maps with numbers and even objects as keys: `{0:"x"}`,
+//! `{{"brokerName":"b",...}:5}`. Reading tries standard JSON first, which nearly every body is; only then the text is
+//! rewritten once: bare keys get quotes, object keys become strings that hold JSON, members that are null are left out
+//! (absent and null are the same to Java). Of a member that comes twice the last one counts. Values of another type
+//! than the field's are converted as fastjson does (`lenient`).
 //!
 //! Writing: compact, because Go clients take some bodies apart as text; number keys quoted, which every reader takes;
 //! object keys raw, which is the only form Java takes. Nesting is bounded both here and in serde_json.
@@ -19,18 +20,19 @@ use serde_json::ser::{CharEscape, CompactFormatter, Formatter, Serializer};
 /// Deepest nesting that is read; serde_json has the same limit.
 const DEPTH_MAX: usize = 128;
 
-/// Largest body whose members may come twice, because it is held as a tree of some ten times its size. Heartbeats have a few KiB.
+/// The largest body in which duplicate members are accepted. Removing them needs a tree of about ten times the body's
+/// size. Heartbeats have a few KiB.
 const TREE_BYTES_MAX: usize = 1 << 20;
 
-/// Why a body is not what was expected.
+/// An error in decoding a JSON body.
 #[derive(Debug, thiserror::Error)]
 pub enum JsonError {
-    /// Not JSON, not even with fastjson's liberties.
+    /// The body is not JSON, even with fastjson's extensions.
     #[error("JSON body: {expected} expected at byte {position}")]
     Syntax {
-        /// What was expected.
+        /// The token that was expected.
         expected: &'static str,
-        /// Where.
+        /// The byte position of the error.
         position: usize,
     },
     /// JSON, but not of this type.
@@ -54,11 +56,11 @@ pub fn from_java<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
     {
         return Ok(value);
     }
-    // The first error names the line and column in what came.
+    // Report the error from before deduplication, whose line and column refer to the received body.
     Ok(read?)
 }
 
-/// The same without members that are followed by one of the same name.
+/// Returns the JSON with only the last of each set of duplicate members, or `None` if it is too large or invalid.
 fn dedup_members(standard: &[u8]) -> Option<Vec<u8>> {
     if standard.len() > TREE_BYTES_MAX {
         return None;
@@ -79,7 +81,7 @@ pub fn to_java<T: Serialize>(value: &T) -> Vec<u8> {
     out
 }
 
-/// Rewrites fastjson's text as standard JSON, in one pass with a stack of its own.
+/// Rewrites fastjson's output as standard JSON in one pass, using an explicit stack instead of recursion.
 struct Rewriter<'b> {
     input: &'b [u8],
     position: usize,
@@ -132,7 +134,7 @@ impl<'b> Rewriter<'b> {
         Ok(())
     }
 
-    /// The next member of the innermost object or array, or its end.
+    /// Rewrites the next member of the innermost object or array, or closes it.
     fn member(&mut self, open: OpenContainer) -> Result<(), JsonError> {
         if self.peek() == Some(open.close) {
             self.position += 1;
@@ -140,7 +142,7 @@ impl<'b> Rewriter<'b> {
             self.open_containers.pop();
             return Ok(());
         }
-        // A null member writes nothing, so the comma of the input says nothing about the one of the output.
+        // Null members are dropped, so commas cannot be copied from the input and are generated instead.
         if self.peek() == Some(b',') {
             self.position += 1;
         }
@@ -191,7 +193,7 @@ impl<'b> Rewriter<'b> {
         self.out.push(b'"');
     }
 
-    /// A flat object used as key: its own text.
+    /// Consumes a flat object that is used as a key, and returns its text.
     fn object_key(&mut self) -> Result<&'b [u8], JsonError> {
         let start = self.position;
         self.position += 1;
@@ -278,13 +280,13 @@ impl<'b> Rewriter<'b> {
     }
 }
 
-/// First character of a key that is written raw, without quotes: an object as key. No name of RocketMQ can hold it.
+/// Prefix that marks a key as an object, to be written without quotes. No RocketMQ name can contain this character.
 const RAW_KEY_MARKER: char = '\u{1}';
 
 /// Compact JSON, except that keys after [`RAW_KEY_MARKER`] lose their quotes and escapes.
 ///
-/// The quote of a key is written with what follows it, when it is known whether the key is raw. Number keys of bodies are
-/// `i32` and `i64`; the other widths are not served.
+/// The quote of a key is written with what follows it, when it is known whether the key is raw. Number keys of bodies
+/// are `i32` and `i64`; the other widths are not served.
 #[derive(Default)]
 struct JavaFormatter {
     key: KeyState,
@@ -295,7 +297,7 @@ enum KeyState {
     /// Not in a key.
     #[default]
     None,
-    /// Before its first character.
+    /// In a key, before its first character.
     Opening,
     Quoted,
     Raw,
@@ -335,7 +337,7 @@ impl Formatter for JavaFormatter {
                 self.key = KeyState::Raw;
                 Ok(())
             }
-            // The key itself is JSON already: what it escapes stays escaped, its quotes and backslashes are bare.
+            // The key is already JSON, so undo the second level of escaping of its quotes and backslashes.
             (KeyState::Raw, CharEscape::Quote) => writer.write_all(b"\""),
             (KeyState::Raw, CharEscape::ReverseSolidus) => writer.write_all(b"\\"),
             _ => {
@@ -374,10 +376,11 @@ pub mod object_keys {
 
     use super::{RAW_KEY_MARKER, lenient};
 
-    /// Writes the map; only [`to_java`](super::to_java) takes the marks off the keys.
+    /// Serializes the map with marked keys. Only [`to_java`](super::to_java) removes the markers and writes the keys as
+    /// objects.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// The serializer fails.
     pub fn serialize<K, V, S>(map: &BTreeMap<K, V>, serializer: S) -> Result<S::Ok, S::Error>
     where
         K: Serialize,

@@ -10,7 +10,7 @@ use crate::protocol::headers::pop::ChangeInvisibleResponse;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::topic_name::{self, RETRY_PREFIX};
 
-/// What the numbers of a handle usually fit into.
+/// Capacity that usually suffices for the numeric fields of a handle.
 const NUMERIC_FIELDS_BYTES: usize = 80;
 
 /// Where a popped message is stored: in the topic that was asked for, or in the group's retry topic for it.
@@ -30,7 +30,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// What the name of the topic that holds a message says.
+    /// Derives the source from the name of the topic that stores the message.
     #[must_use]
     pub fn from_topic(stored_in: &str) -> Source {
         match topic_name::is_retry(stored_in) {
@@ -40,7 +40,7 @@ impl Source {
         }
     }
 
-    /// The topic that holds the message which `group` has popped of `topic`.
+    /// Returns the topic that stores a message which `group` popped from `topic`.
     #[must_use]
     pub fn topic<'t>(self, topic: &'t str, group: &str) -> Cow<'t, str> {
         match self {
@@ -50,7 +50,7 @@ impl Source {
         }
     }
 
-    /// The other way round: the topic that `group` pops to get what is in `stored_in`.
+    /// Returns the topic that `group` pops to receive the messages in `stored_in`. This is the inverse of `topic`.
     #[must_use]
     pub fn popped_topic<'t>(stored_in: &'t str, group: &str) -> &'t str {
         let after_group = stored_in.strip_prefix(RETRY_PREFIX).and_then(|rest| rest.strip_prefix(group));
@@ -70,38 +70,40 @@ impl Source {
     }
 }
 
-/// Names one delivery of one message. Its text has the fields in this order, with a blank between them.
+/// The receipt handle of one delivery of a popped message. Its text form has the fields in this order, separated by
+/// spaces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Handle<'a> {
-    /// Where the checkpoint begins that has the message.
+    /// The start offset of the checkpoint that contains the message.
     pub start: QueueOffset,
-    /// Since when it is invisible.
+    /// The time at which the message became invisible.
     pub pop_time: Millis,
-    /// For how many milliseconds.
+    /// How long the message stays invisible, in milliseconds.
     pub invisible_time: i64,
     /// The queue of the revive topic that has the checkpoint.
     pub revive_queue: QueueId,
-    /// Which topic holds the message.
+    /// Whether the message is stored in the topic itself or in a retry topic.
     pub source: Source,
-    /// On which broker.
+    /// The broker that stores the message.
     pub broker_name: &'a str,
-    /// In which queue.
+    /// The queue that stores the message.
     pub queue: QueueId,
-    /// And where in it.
+    /// The queue offset of the message.
     pub offset: QueueOffset,
 }
 
 impl<'a> Handle<'a> {
-    /// Reads the first eight fields; a Proxy has more behind them. Without the eighth, it is the first message of its checkpoint.
+    /// Parses the first eight fields; a Proxy appends more. If the eighth (the offset) is missing, the handle refers to
+    /// the first message of its checkpoint.
     ///
     /// # Errors
-    /// A field is missing or is no number.
+    /// A field is missing or is not a number.
     pub fn parse(text: &'a str) -> Result<Handle<'a>, ReceiptError> {
         Handle::parse_with_rest(text).map(|(handle, _)| handle)
     }
 
-    /// The same with the fields behind the eighth; none when there is no eighth.
+    /// Like `parse`, but also returns the fields after the eighth, or `None` if there is no eighth field.
     pub(crate) fn parse_with_rest(
         text: &'a str,
     ) -> Result<(Handle<'a>, Option<impl Iterator<Item = &'a str>>), ReceiptError> {
@@ -127,7 +129,8 @@ impl<'a> Handle<'a> {
         Ok((handle, offset_field.map(|_| fields)))
     }
 
-    /// As `to_string`, with room for a Proxy's fields: it writes two for each message.
+    /// Like `to_string`, but preallocates capacity for a Proxy's extra fields. A Proxy encodes two handles for each
+    /// message.
     pub(crate) fn encode(&self) -> String {
         let (mut text, mut digits) =
             (String::with_capacity(NUMERIC_FIELDS_BYTES + self.broker_name.len()), itoa::Buffer::new());
@@ -139,13 +142,13 @@ impl<'a> Handle<'a> {
         text + digits.format(self.offset.0)
     }
 
-    /// Whether it is of an ordered pop.
+    /// Returns whether the handle comes from an ordered pop.
     #[must_use]
     pub fn is_ordered(&self) -> bool {
         self.revive_queue == ORDERED_REVIVE_QUEUE
     }
 
-    /// When the message comes again, unless its invisible time was changed.
+    /// Returns when the message becomes visible again, unless its invisible time was changed.
     #[must_use]
     pub fn visible_at(&self) -> Millis {
         self.pop_time.plus(self.invisible_time)

@@ -1,10 +1,10 @@
-//! The texts by which a popped message is named until it is acknowledged (Java: `ExtraInfoUtil`, `KeyBuilder`).
+//! Receipt handles, which identify a popped message until it is acknowledged (Java: `ExtraInfoUtil`, `KeyBuilder`).
 //!
 //! ```text
 //! broker: OffsetInfos --PopResponse--> consumer: Receipts --for each record--> Handle --extraInfo of an ack--> broker
 //! ```
 //!
-//! Invariant: what is written is read back the same.
+//! Invariant: encoding and then parsing gives the original value.
 
 mod handle;
 mod receipts;
@@ -16,17 +16,17 @@ pub use receipts::{OffsetInfos, Receipts};
 
 use super::ids::QueueId;
 
-/// Messages of one pop: a checkpoint has a bit for each.
+/// Maximum number of messages in one pop. A checkpoint has one bit for each.
 pub const BATCH_MAX: usize = 32;
 
-/// Part of the remark with which a broker refuses a pop that arrives after its poll time. The code is that of an empty
-/// poll, so only this text tells them apart.
+/// Part of the remark with which a broker rejects a pop that arrives after its poll time. The response code is that of
+/// an empty poll, so only this text distinguishes the two.
 pub(crate) const LATE_POP_REMARK: &str = "pop message is timeout too much";
 
 /// The revive queue that the handles of an ordered pop name. There is no such queue.
 pub const ORDERED_REVIVE_QUEUE: QueueId = QueueId(999);
 
-/// A handle, or a field of a pop's answer, that cannot be read.
+/// The error for a malformed handle or field of a pop response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field} is {text:?}, expected {expected}")]
 pub struct ReceiptError {

@@ -1,10 +1,11 @@
-//! `startOffsetInfo`, `msgOffsetInfo` and `orderCountInfo` of a pop's answer: entries of `flag key value` with `;` between them.
+//! The `startOffsetInfo`, `msgOffsetInfo` and `orderCountInfo` fields of a pop response. Each is a list of
+//! `flag key value` entries separated by `;`.
 
 use super::{Handle, ReceiptError, Source};
 use crate::protocol::headers::pop::PopResponse;
 use crate::protocol::ids::{QueueId, QueueOffset};
 
-/// The three texts while a broker writes them. A queue is added once.
+/// Builder for the three offset fields of a pop response. Each queue must be added only once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OffsetInfos {
@@ -17,7 +18,7 @@ pub struct OffsetInfos {
 }
 
 impl OffsetInfos {
-    /// The messages at `offsets` are given out, under a checkpoint that begins at `start`.
+    /// Records that the messages at `offsets` are delivered under a checkpoint that begins at `start`.
     pub fn add(&mut self, source: Source, queue: QueueId, start: QueueOffset, offsets: &[QueueOffset]) {
         begin_entry(&mut self.starts, source, " ", queue);
         push_number(&mut self.starts, " ", start.0);
@@ -27,7 +28,8 @@ impl OffsetInfos {
         }
     }
 
-    /// How often each message of an ordered pop was given out before. Old clients read only the queue's count, the least of them.
+    /// Records how often each message of an ordered pop was delivered before. Old clients read only the per-queue
+    /// count, which is the minimum.
     pub fn add_order_counts(&mut self, source: Source, queue: QueueId, counts: &[(QueueOffset, i32)]) {
         for (offset, count) in counts.iter().filter(|(_, count)| *count > 0) {
             begin_entry(&mut self.order_counts, source, " qo", queue);
@@ -52,27 +54,27 @@ fn push_number(text: &mut String, prefix: &str, number: impl itoa::Integer) {
     text.push_str(itoa::Buffer::new().format(number));
 }
 
-/// A pop's answer as a consumer reads it.
+/// A parsed pop response, from which a consumer builds receipt handles.
 ///
-/// A record of a retry topic may come under the name of the topic that was popped; then its property `POP_CK` is its handle.
+/// A record of a retry topic may arrive under the name of the popped topic; its `POP_CK` property is then its handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipts<'a> {
-    /// What all handles have in common.
+    /// The fields that all handles of the response share.
     template: Handle<'a>,
     starts: Vec<Entry<QueueOffset>>,
     offsets: Vec<Entry<Vec<QueueOffset>>>,
     order_counts: Vec<Entry<i32>>,
 }
 
-/// A queue, or one message of it.
+/// Identifies a queue or, with an offset, one message in it.
 type Key = (Source, QueueId, Option<QueueOffset>);
 type Entry<V> = (Key, V);
 
 impl<'a> Receipts<'a> {
-    /// Reads the answer that came from the broker `broker_name`.
+    /// Parses a response from the broker `broker_name`.
     ///
     /// # Errors
-    /// One of the three texts has another form.
+    /// One of the three offset fields is malformed.
     pub fn read(response: &PopResponse<'_>, broker_name: &'a str) -> Result<Receipts<'a>, ReceiptError> {
         let offset = |text: &str| text.parse().ok().map(QueueOffset);
         let PopResponse { pop_time, invisible_time, revive_qid: revive_queue, .. } = *response;
@@ -84,7 +86,8 @@ impl<'a> Receipts<'a> {
         })
     }
 
-    /// The handle of the record with this topic, queue and offset; `None` if the answer does not name its queue.
+    /// Returns the handle of the record with this topic, queue and offset, or `None` if the response does not list its
+    /// queue.
     #[must_use]
     pub fn handle(&self, stored_in: &str, queue: QueueId, offset: QueueOffset) -> Option<Handle<'a>> {
         let source = Source::from_topic(stored_in);
@@ -92,13 +95,14 @@ impl<'a> Receipts<'a> {
         Some(Handle { start, source, queue, offset, ..self.template })
     }
 
-    /// The offsets that were given out of a queue.
+    /// Returns the offsets of the messages that were delivered from a queue.
     #[must_use]
     pub fn offsets(&self, source: Source, queue: QueueId) -> &[QueueOffset] {
         find(&self.offsets, (source, queue, None)).map_or(&[], Vec::as_slice)
     }
 
-    /// How often an ordered pop has given the message out before; above 0 it stands for the record's `reconsumeTimes`.
+    /// Returns how often ordered pops have delivered the message before. A value above 0 replaces the record's
+    /// `reconsumeTimes`.
     #[must_use]
     pub fn order_count(&self, handle: &Handle<'_>) -> i32 {
         let count = |offset| find(&self.order_counts, (handle.source, handle.queue, offset)).copied();

@@ -1,31 +1,33 @@
-//! What a message's properties tell the broker that stores it, found in one pass over them.
+//! The message properties that control how a broker stores a message, extracted in one pass.
 
 use super::{iter, key};
 
 /// The properties of a send that a broker acts on; of equal names the last one counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directives<'p> {
-    /// TRAN_MSG: half of a transaction.
+    /// `TRAN_MSG`: the message is the half message of a transaction.
     pub prepares_transaction: bool,
     /// DELAY; 0 when there is none or it is no number.
     pub delay_level: i32,
-    /// One of the TIMER_ properties is there: to be delivered at an exact time.
+    /// Whether a `TIMER_` property requests delivery at an exact time.
     pub timed: bool,
     /// `__SHARDINGKEY` is there: an ordered message.
     pub ordered: bool,
-    /// WAIT: tell the producer only when the message is safe; yes when absent.
+    /// `WAIT`: respond to the producer only when the message is durable. Defaults to true.
     pub waits_for_store: bool,
     /// UNIQ_KEY.
     pub unique_key: Option<&'p str>,
-    /// One of the properties is there that only brokers set, see [`Directives::BROKER_PROPERTIES`] and [`Directives::DELIVERY_PROPERTIES`].
+    /// Whether a property is present that only brokers set, see [`Directives::BROKER_PROPERTIES`] and
+    /// [`Directives::DELIVERY_PROPERTIES`].
     pub has_broker_properties: bool,
 }
 
 impl<'p> Directives<'p> {
-    /// What a broker sets on every message, or takes away, whatever a client says.
+    /// Properties that a broker sets or removes on every message, regardless of what the client sent.
     pub const BROKER_PROPERTIES: [&'static str; 4] = [key::POP_CK, key::MSG_REGION, key::TRACE_SWITCH, key::CLUSTER];
 
-    /// What a message collects on its way to a consumer. It describes that delivery, and is stale when the message is sent again.
+    /// Properties that are added to a message on its way to a consumer. They describe that delivery, and are stale when
+    /// the message is sent again.
     pub const DELIVERY_PROPERTIES: [&'static str; 19] = [
         key::REAL_TOPIC,
         key::REAL_QUEUE_ID,
@@ -48,7 +50,7 @@ impl<'p> Directives<'p> {
         key::CONSUME_START_TIMESTAMP,
     ];
 
-    /// Reads them.
+    /// Extracts the directives from a message's properties.
     #[must_use]
     pub fn parse(properties: &'p str) -> Directives<'p> {
         let mut directives = Directives {

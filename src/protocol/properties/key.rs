@@ -4,25 +4,26 @@
 pub const KEYS: &str = "KEYS";
 /// The tag consumers filter by.
 pub const TAGS: &str = "TAGS";
-/// "false": answer before the message is on disk.
+/// If "false", the broker responds before the message is flushed.
 pub const WAIT_STORE_MSG_OK: &str = "WAIT";
 /// Delay level, 1 to 18.
 pub const DELAY_TIME_LEVEL: &str = "DELAY";
-/// Ours: the queue of the original topic that a retry comes from, so that a reset of one queue finds its retries.
+/// mqcontainer only: the queue of the original topic that a retry comes from, so that an offset reset of one queue
+/// finds its retries.
 pub const ORIGIN_QUEUE_ID: &str = "ORIGIN_QUEUE_ID";
 /// Java: `PROPERTY_RETRY_TOPIC`.
 pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
 /// Java: `PROPERTY_ORIGIN_GROUP`.
 pub const ORIGIN_GROUP: &str = "ORIGIN_GROUP";
-/// Where a delayed or prepared message goes in the end.
+/// The final topic of a delayed or half message.
 pub const REAL_TOPIC: &str = "REAL_TOPIC";
 /// Queue within [`REAL_TOPIC`].
 pub const REAL_QUEUE_ID: &str = "REAL_QID";
-/// Of a change of a DLedger group's tables: the topic that is deleted by it. Ours, Java knows no such property.
+/// mqcontainer only: on a record that changes a DLedger group's metadata tables, the topic that the change deletes.
 pub const DELETED_TOPIC: &str = "MQC_GONE_TOPIC";
 /// "true": prepared message of a transaction.
 pub const TRANSACTION_PREPARED: &str = "TRAN_MSG";
-/// Group to ask about a transaction.
+/// The producer group to contact for a transaction check-back.
 pub const PRODUCER_GROUP: &str = "PGROUP";
 /// Java: `PROPERTY_MIN_OFFSET`.
 pub const MIN_OFFSET: &str = "MIN_OFFSET";

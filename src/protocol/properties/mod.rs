@@ -1,8 +1,8 @@
 //! Message properties: `name 0x01 value 0x02 ...`, on the wire and in records.
 //!
-//! Reading follows `MessageDecoder.string2messageProperties`: the last separator may be missing, a pair with an empty name or value
-//! is skipped, of equal names the last one counts. Changing keeps all other bytes as they are, unlike Java, which writes
-//! all pairs again in the order of a HashMap.
+//! Reading follows `MessageDecoder.string2messageProperties`: the last separator may be missing, a pair with an empty
+//! name or value is skipped, of equal names the last one counts. Changing keeps all other bytes as they are, unlike
+//! Java, which writes all pairs again in the order of a HashMap.
 
 use std::ops::Range;
 
@@ -14,14 +14,15 @@ pub mod key;
 
 pub use directives::Directives;
 
-/// Between a name and its value.
+/// The byte between a name and its value.
 pub const NAME_VALUE_SEPARATOR: u8 = 1;
-/// After a pair.
+/// The byte that ends a pair.
 pub const PAIR_SEPARATOR: u8 = 2;
-/// Most bytes of properties: their length is stored in an i16.
+/// Maximum size of the properties in bytes, because their length is stored in an i16.
 pub const LENGTH_MAX: usize = i16::MAX as usize;
 
-/// The pairs of stored properties, in order. Bytes, because nobody checks that a record's properties are UTF-8.
+/// Iterates over the pairs of stored properties in order. It yields bytes because a record's properties are not
+/// validated as UTF-8.
 pub fn pairs(properties: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     pair_ranges(properties).map(|(name, value)| (&properties[name], &properties[value]))
 }
@@ -31,7 +32,7 @@ pub fn iter(properties: &str) -> impl Iterator<Item = (&str, &str)> {
     pair_ranges(properties.as_bytes()).map(|(name, value)| (&properties[name], &properties[value]))
 }
 
-/// Where names and values stand; what Java would skip is left out.
+/// Iterates over the byte ranges of names and values, skipping the pairs that Java skips.
 fn pair_ranges(properties: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<usize>)> {
     let any_separator = |word| scan::mask_equal(word, NAME_VALUE_SEPARATOR) | scan::mask_equal(word, PAIR_SEPARATOR);
     let end_of_pair = |word| scan::mask_equal(word, PAIR_SEPARATOR);
@@ -56,7 +57,7 @@ fn pair_ranges(properties: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<u
 /// The value of `name` in stored properties; `None` also when it is not UTF-8.
 #[must_use]
 pub fn get_stored<'p>(properties: &'p [u8], name: &str) -> Option<&'p str> {
-    // Most that are asked for are not there, which is found out much faster than where pairs begin.
+    // Most requested properties are absent, and a substring search detects that much faster than splitting into pairs.
     let mut candidates = memchr::memchr_iter(*name.as_bytes().first()?, properties);
     candidates.find(|at| properties[*at..].starts_with(name.as_bytes()))?;
     let (_, value) = pairs(properties).filter(|(key, _)| *key == name.as_bytes()).last()?;
@@ -69,7 +70,7 @@ pub fn get<'p>(properties: &'p str, name: &str) -> Option<&'p str> {
     get_stored(properties.as_bytes(), name)
 }
 
-/// Takes `name` away; all other bytes stay.
+/// Removes the property `name` and leaves all other bytes unchanged.
 pub fn remove(properties: &mut String, name: &str) {
     if get(properties, name).is_none() {
         return;
@@ -81,7 +82,8 @@ pub fn remove(properties: &mut String, name: &str) {
     *properties = kept.concat();
 }
 
-/// Sets `name` to `value`, at the end; all other bytes stay. Neither may hold a separator, or they would turn into other pairs.
+/// Sets `name` to `value`, at the end; all other bytes stay. Neither may hold a separator, or they would turn into
+/// other pairs.
 pub fn set(properties: &mut String, name: &str, value: &str) {
     remove(properties, name);
     append(properties, name, value);
@@ -91,7 +93,7 @@ pub fn set(properties: &mut String, name: &str, value: &str) {
 pub fn append(properties: &mut String, name: &str, value: &str) {
     let separators = ['\u{1}', '\u{2}'];
     debug_assert!(!name.contains(separators) && !value.contains(separators), "{name:?} = {value:?}");
-    debug_assert!(get(properties, name).is_none(), "{name:?} is there");
+    debug_assert!(get(properties, name).is_none(), "{name:?} is already set");
     if !properties.is_empty() && !properties.ends_with('\u{2}') {
         properties.push('\u{2}');
     }

@@ -1,40 +1,41 @@
-//! The bytes of a message, big-endian; their version is that of the stream's greeting.
+//! Big-endian encoding of Raft messages. The format version is the one in the stream's handshake.
 //!
 //! ```text
 //! PreVote 1          term i32 | log | membership
-//! PreVoteAnswer 2    term i32 | asked i32 | granted u8 | membership
-//! Vote 3             term i32 | log | takes over u8 | membership
+//! PreVoteAnswer 2    term i32 | requested term i32 | granted u8 | membership
+//! Vote 3             term i32 | log | leadership transfer u8 | membership
 //! VoteAnswer 4       term i32 | granted u8
 //! Heartbeat 5        term i32 | sent i64 | committed i64 | membership
-//! HeartbeatAnswer 6  term i32 | sent i64 | id | has room u8
+//! HeartbeatAnswer 6  term i32 | sent i64 | id | has disk space u8
 //! TakeOver 7         term i32
 //! log = epoch i32 | end i64      id = term i32 | version u64
-//! membership = id | voters u8 | learners u8 | voters x member u32 | learners x member u32     both in growing order
+//! membership = id | voters u8 | learners u8 | voters x member u32 | learners x member u32
 //! ```
 //!
-//! Members in growing order and 0 or 1 for what is true, nothing else: a message has one form only.
+//! Member lists must be in ascending order and booleans must be 0 or 1, so that each message has exactly one encoding.
 
 use std::collections::BTreeSet;
 
 use super::{LogEnd, MEMBERS_MAX, MemberId, Membership, MembershipId, Message, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// Bytes that are no message.
+/// An error in decoding a Raft message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// They end too early.
-    #[error("a message ends before it is whole")]
+    /// The message is truncated.
+    #[error("the Raft message is truncated")]
     Short,
     /// Bytes are left over.
     #[error("{0} bytes follow a message")]
     Long(usize),
-    /// No message begins so.
-    #[error("no message has kind {0}")]
+    /// The first byte is not a known message kind.
+    #[error("unknown Raft message kind {0}")]
     Kind(u8),
-    /// More than [`MEMBERS_MAX`], not in growing order, or one as voter and learner.
-    #[error("not a list of members")]
+    /// The membership has more than [`MEMBERS_MAX`] members, is not in ascending order, or lists a member as both voter
+    /// and learner.
+    #[error("invalid member list")]
     Members,
-    /// Neither 0 nor 1.
+    /// A boolean is neither 0 nor 1.
     #[error("{0} is neither true nor false")]
     Truth(u8),
     /// A term or a position below zero.
@@ -43,10 +44,10 @@ pub enum MessageError {
 }
 
 impl Message {
-    /// Appends its bytes to `out`.
+    /// Appends the encoded message to `out`.
     ///
     /// # Panics
-    /// With more than [`MEMBERS_MAX`] members, which Raft's state never has.
+    /// If the membership has more than [`MEMBERS_MAX`] members, which the Raft state never allows.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.push(self.kind());
         put_term(self.term(), out);
@@ -80,7 +81,7 @@ impl Message {
         }
     }
 
-    /// The message that these bytes are, no more and no less.
+    /// Decodes `bytes`, which must hold exactly one message.
     ///
     /// # Errors
     /// [`MessageError`].
@@ -148,7 +149,7 @@ fn put_membership(membership: &Membership, out: &mut Vec<u8>) {
     assert!(voters.len() + learners.len() <= MEMBERS_MAX, "a group has at most {MEMBERS_MAX} members");
     put_membership_id(*id, out);
     for list in [voters, learners] {
-        // At most MEMBERS_MAX.
+        // The length is at most `MEMBERS_MAX`, so it fits.
         out.push(u8::try_from(list.len()).unwrap_or(u8::MAX));
     }
     for member in voters.iter().chain(learners) {
@@ -156,7 +157,7 @@ fn put_membership(membership: &Membership, out: &mut Vec<u8>) {
     }
 }
 
-/// What is still to be read.
+/// A cursor over the bytes that have not been read yet.
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {

@@ -1,76 +1,79 @@
-//! Envelopes: messages of several groups on the one stream between two containers, many in one frame.
+//! Envelopes, which multiplex the Raft messages of several groups on the single stream between two containers. One
+//! frame holds many envelopes.
 
 use std::sync::Arc;
 
 use super::codec::Reader;
 use super::{MemberId, Message, MessageError};
 
-/// The first four bytes of a stream of members; as the beginning of an offset negative, and none of [`crate::protocol::ha::GREETING`].
+/// The magic number that starts a stream of Raft messages. Read as the start of an offset it is negative, and it
+/// differs from [`crate::protocol::ha::GREETING`].
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'M', b'B']);
 
 /// Version of everything on the stream.
 pub const VERSION: u16 = 1;
 
-/// Bytes of a greeting.
+/// Size of the handshake in bytes.
 pub const GREETING_BYTES: usize = 24;
 
-/// Bytes before the envelopes of a frame: how many follow, how many envelopes.
+/// Size of a frame header: the frame length and the number of envelopes.
 pub const FRAME_HEAD_BYTES: usize = 6;
 
-/// Bytes of a frame at most, its length included.
+/// Maximum size of a frame in bytes, including its length field.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// Envelopes of one frame at most.
+/// Maximum number of envelopes in a frame.
 pub const ENVELOPES_MAX: usize = 1_024;
 
-/// Bytes of a group's name at most (Java's topic and group names have 255 at most).
+/// Maximum length of a group name in bytes (also the limit of Java's topic and group names).
 pub const GROUP_BYTES_MAX: usize = 255;
 
-/// A message of one group on its way between two containers.
+/// A Raft message with its group, sender and recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     /// `dLegerGroup`.
     pub group: Arc<str>,
-    /// Who says it.
+    /// The sender.
     pub from: MemberId,
-    /// To whom.
+    /// The recipient.
     pub to: MemberId,
-    /// What.
+    /// The Raft message.
     pub message: Message,
 }
 
-/// What each side of a stream says first.
+/// The handshake that each side sends first on a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// The container's process: drawn at its start, so that a stream to oneself and a new life are noticed.
+    /// A random id that the container chooses at startup. It reveals a connection to the container itself, and a
+    /// restart of the peer.
     pub container: u128,
 }
 
-/// Bytes that are no frame of envelopes.
+/// An error in decoding a handshake or a frame of envelopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    /// Another beginning.
-    #[error("not the greeting of a member")]
+    /// The stream does not start with the magic number.
+    #[error("invalid handshake on a Raft connection")]
     Greeting,
-    /// A later version.
-    #[error("the other side speaks version {0} of the members' protocol, this program version {VERSION}")]
+    /// The peer uses an unsupported protocol version.
+    #[error("the peer uses version {0} of the Raft message protocol; this container supports version {VERSION}")]
     Version(u16),
-    /// A frame is longer than [`FRAME_BYTES_MAX`] or shorter than its head.
-    #[error("a frame of members announces {0} bytes")]
+    /// A frame is longer than [`FRAME_BYTES_MAX`] or shorter than its header.
+    #[error("a Raft frame has the invalid length of {0} bytes")]
     Length(u32),
     /// More envelopes than [`ENVELOPES_MAX`].
-    #[error("a frame of members announces {0} envelopes")]
+    #[error("a Raft frame has too many entries: {0}")]
     Count(u16),
     /// The name of a group is empty, too long or not UTF-8.
-    #[error("not the name of a group")]
+    #[error("invalid group name")]
     Group,
-    /// An envelope holds no message.
+    /// An envelope holds an invalid message.
     #[error(transparent)]
     Message(#[from] MessageError),
 }
 
 impl Greeting {
-    /// As bytes.
+    /// Encodes the handshake.
     #[must_use]
     pub fn encode(self) -> [u8; GREETING_BYTES] {
         let mut bytes = [0; GREETING_BYTES];
@@ -80,7 +83,7 @@ impl Greeting {
         bytes
     }
 
-    /// From bytes.
+    /// Decodes the handshake.
     ///
     /// # Errors
     /// [`EnvelopeError::Greeting`] or [`EnvelopeError::Version`].
@@ -97,9 +100,9 @@ impl Greeting {
     }
 }
 
-/// Appends one frame to `out` with as many of the envelopes as it may hold, from the first on: how many that were.
+/// Appends one frame to `out` with as many of the leading envelopes as fit, and returns how many were consumed.
 ///
-/// An envelope whose group has no lawful name is left out and counts as taken.
+/// An envelope with an invalid group name is dropped and counts as consumed.
 pub fn encode_frame(envelopes: &[Envelope], out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_HEAD_BYTES]);
@@ -114,7 +117,7 @@ pub fn encode_frame(envelopes: &[Envelope], out: &mut Vec<u8>) -> usize {
         taken += 1;
         count += u16::from(is_valid);
     }
-    // At most FRAME_BYTES_MAX.
+    // The length is at most `FRAME_BYTES_MAX`, so it fits.
     let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
     out[start + 4..start + 6].copy_from_slice(&count.to_be_bytes());
@@ -132,13 +135,14 @@ fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) -> bool {
     let at = out.len();
     out.extend_from_slice(&[0; 2]);
     message.encode(out);
-    // MEMBERS_MAX bounds it to some 200 bytes.
+    // `MEMBERS_MAX` limits a message to about 200 bytes, so the length fits.
     let length = u16::try_from(out.len() - at - 2).unwrap_or(u16::MAX);
     out[at..at + 2].copy_from_slice(&length.to_be_bytes());
     true
 }
 
-/// The length of the frame that `bytes` begin with, its first four bytes included; `None` while those are not all there.
+/// Returns the length of the frame at the start of `bytes`, including its four-byte length field, or `None` if that
+/// field is incomplete.
 ///
 /// # Errors
 /// [`EnvelopeError::Length`].
@@ -175,7 +179,7 @@ pub fn decode_frame(frame: &[u8]) -> Result<Vec<Envelope>, EnvelopeError> {
     }
 }
 
-/// `length u16 | UTF-8`; nothing, and `false`, when the name is not lawful.
+/// Appends a group name as `length u16 | UTF-8`. Appends nothing and returns `false` if the name is empty or too long.
 pub(super) fn put_group(group: &str, out: &mut Vec<u8>) -> bool {
     let valid_length = u16::try_from(group.len()).ok().filter(|_| (1..=GROUP_BYTES_MAX).contains(&group.len()));
     let Some(length) = valid_length else { return false };

@@ -1,56 +1,57 @@
-//! Who belongs to a group.
+//! Membership of a Raft group.
 
 use std::collections::BTreeSet;
 
 use super::{MemberId, Term};
 
-/// Members of one group at most, learners included; more are a mistake in `dLegerPeers` or a stranger's bytes.
+/// Maximum number of members in a group, including learners. A higher number indicates a mistake in `dLegerPeers` or
+/// bytes of another protocol.
 pub const MEMBERS_MAX: usize = 32;
 
-/// Which of two memberships is newer.
+/// The version of a membership. A greater id belongs to a newer membership.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MembershipId {
-    /// The term of the leader that wrote it; 0 of the one a group begins with.
+    /// The term of the leader that wrote the membership; 0 for a group's initial membership.
     pub term: Term,
-    /// Counts the changes; 0 is a member that knows nobody yet.
+    /// Counts membership changes. It is 0 on a member that has not learned the membership yet.
     pub version: u64,
 }
 
 /// The members of a group, as one of them knows them (MongoDB calls it the configuration of a replica set).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Its age.
+    /// The version of this membership.
     pub id: MembershipId,
-    /// Those that vote and count.
+    /// The members that vote and count toward a quorum.
     pub voters: BTreeSet<MemberId>,
-    /// Those that only receive the log.
+    /// The members that only replicate the log.
     pub learners: BTreeSet<MemberId>,
 }
 
 impl Membership {
-    /// What every member of a new group begins with; all must be given the same voters (`dLegerPeers`).
+    /// Creates the initial membership of a new group. All members must be given the same voters (`dLegerPeers`).
     ///
-    /// A member that joins a group which exists already begins with `Membership::default()`: it knows nobody, stands for nothing,
-    /// and learns the members from the leader's first heartbeat.
+    /// A member that joins an existing group starts with `Membership::default()` instead: it knows no members, starts
+    /// no election, and learns the membership from the leader's first heartbeat.
     #[must_use]
     pub fn initial(voters: impl IntoIterator<Item = MemberId>) -> Membership {
         let id = MembershipId { term: Term(0), version: 1 };
         Membership { id, voters: voters.into_iter().collect(), learners: BTreeSet::new() }
     }
 
-    /// Voters that make a majority.
+    /// Returns the number of voters that form a majority.
     #[must_use]
     pub fn quorum(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
-    /// Whether these are a majority of the voters; others among them do not count.
+    /// Returns whether `members` includes a majority of the voters. Non-voters do not count.
     #[must_use]
     pub fn is_quorum(&self, members: &BTreeSet<MemberId>) -> bool {
         self.voters.intersection(members).count() >= self.quorum()
     }
 
-    /// What a majority of the voters has reached: of `value` of each voter the `quorum`-th largest. `None` without voters.
+    /// Returns the highest `value` that a majority of the voters has reached, or `None` if there are no voters.
     #[must_use]
     pub fn quorum_value<T: Ord>(&self, value: impl Fn(MemberId) -> T) -> Option<T> {
         let mut values: Vec<T> = self.voters.iter().map(|member| value(*member)).collect();
@@ -63,7 +64,7 @@ impl Membership {
         self.voters.iter().chain(&self.learners).copied()
     }
 
-    /// Whether it belongs to the group.
+    /// Returns whether `member` is a voter or a learner.
     #[must_use]
     pub fn contains(&self, member: MemberId) -> bool {
         self.voters.contains(&member) || self.learners.contains(&member)

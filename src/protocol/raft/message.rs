@@ -1,32 +1,38 @@
-//! The messages.
+//! Raft messages between the members of a group.
 
 use super::{LogEnd, Membership, MembershipId, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// What one member says to another. Any of them may be lost, doubled, late or out of order.
+/// A message from one member to another. Messages may be lost, duplicated, delayed or reordered.
 ///
-/// Raft's AppendEntries is not among them: the log travels over the HA link (`protocol::ha`), and [`Message::Heartbeat`] is what is left of it.
+/// Raft's AppendEntries is not among them: the log is replicated over the HA connection (`protocol::ha`), and
+/// [`Message::Heartbeat`] carries the remaining fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Would you vote for me? (Ongaro's thesis, 9.6.) Changes nothing at either side.
+    /// Asks whether the recipient would vote for the sender (Ongaro's thesis, 9.6), without changing the term or vote
+    /// of either.
     PreVote {
-        /// The term it would stand in.
+        /// The term in which the sender would be a candidate.
         term: Term,
-        /// The end of its log.
+        /// The end of the sender's log.
         log: LogEnd,
-        /// The members it knows.
+        /// The membership known to the sender.
         membership: Membership,
     },
-    /// The answer to [`Message::PreVote`].
+    /// The response to [`Message::PreVote`].
     PreVoteAnswer {
-        /// The term of the one that answers.
+        /// The responder's term.
         term: Term,
-        /// The term it was asked for. A member that may lack bytes which it has acknowledged says yes only for the case that all voters do: then 0 stands
-        /// here and, when it is its vote, [`Message::PreVoteAnswer::term`]. Older releases pass such answers over.
+        /// The term that the pre-vote was requested for.
+        ///
+        /// A member that may have lost acknowledged data grants only conditionally: its grant counts only if all voters
+        /// grant. It then sends 0 here for a pre-vote, or [`Message::PreVoteAnswer::term`] for a real vote. Older
+        /// releases ignore such responses.
         asked: Term,
-        /// Whether it would.
+        /// Whether the responder would grant its vote.
         granted: bool,
-        /// The members it knows: one that knows older ones learns them here, or none of the two could ever win.
+        /// The membership known to the responder. A candidate with an older membership learns the newer one here;
+        /// otherwise neither of the two could ever win.
         membership: Membership,
     },
     /// Raft's RequestVote.
@@ -35,41 +41,44 @@ pub enum Message {
         term: Term,
         /// RequestVote's `lastLogTerm` and `lastLogIndex`; its `candidateId` is the sender.
         log: LogEnd,
-        /// The members it knows.
+        /// The membership known to the candidate.
         membership: Membership,
-        /// Its leader has told it to ([`Message::TakeOver`]): that leader's lease does not bind the voters.
+        /// Whether this election is a leadership transfer ([`Message::TakeOver`]). Voters then disregard the old
+        /// leader's lease.
         takes_over: bool,
     },
-    /// The answer to [`Message::Vote`]. One that grants is on disk.
+    /// The response to [`Message::Vote`]. A granted vote is persisted before it is sent.
     VoteAnswer {
-        /// The term of the one that answers.
+        /// The responder's term.
         term: Term,
         /// `voteGranted`.
         granted: bool,
     },
-    /// The leader lives. Raft's empty AppendEntries.
+    /// The leader's heartbeat, which is Raft's empty AppendEntries.
     Heartbeat {
         /// The leader's term.
         term: Term,
-        /// When it was sent, by the leader's clock, which nobody else reads: the answer brings it back.
+        /// The send time by the leader's monotonic clock. Followers only echo it in their response.
         sent: Moment,
         /// `leaderCommit`.
         committed: PhysicalOffset,
-        /// The members, as the leader has them on disk.
+        /// The membership that the leader has persisted.
         membership: Membership,
     },
-    /// The answer to [`Message::Heartbeat`]: its term and members are on disk, and it votes for nobody else for `election_min_millis`.
+    /// The response to [`Message::Heartbeat`]. It confirms that the follower has persisted the term and membership, and
+    /// will vote for no other member for `election_min_millis`.
     HeartbeatAnswer {
-        /// The term of the one that answers; above the leader's it ends that leader's rule.
+        /// The responder's term. If it is above the leader's term, the leader steps down.
         term: Term,
-        /// That of the heartbeat.
+        /// The send time, echoed from the heartbeat.
         sent: Moment,
-        /// The members it has on disk.
+        /// The version of the membership that the responder has persisted.
         membership: MembershipId,
-        /// Whether its disk has room for messages: who has none should not lead.
+        /// Whether the responder has disk space for messages. A member without space should not become leader.
         has_room: bool,
     },
-    /// The leader tells its successor to stand at once (TimeoutNow of the thesis, 3.10).
+    /// Leadership transfer: the leader asks its successor to start an election at once (TimeoutNow in Ongaro's thesis,
+    /// 3.10).
     TakeOver {
         /// The leader's term.
         term: Term,
@@ -77,7 +86,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// The term it names.
+    /// Returns the term that the message carries.
     #[must_use]
     pub fn term(&self) -> Term {
         match self {

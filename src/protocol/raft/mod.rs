@@ -1,14 +1,14 @@
-//! What the members of a DLedger group say to each other, and its bytes. Pure.
+//! Raft messages between the members of a DLedger group, and their encoding. The module does no I/O.
 //!
 //! ```text
-//! MEMBERS i32 | version u16 | flags u16 | container u128        once in each direction, first bytes of a stream
-//! length u32 | 0xFFFF u16 | count u16 | count x member         then, and after every change: who is there (roster.rs)
-//! length u32 | count u16 | count x envelope             afterwards: all envelopes of one tick for one container
+//! GREETING i32 | version u16 | flags u16 | container u128   the handshake, once in each direction
+//! length u32 | 0xFFFF u16 | count u16 | count x member      next, and after every change: the roster (roster.rs)
+//! length u32 | count u16 | count x envelope                 afterwards: all envelopes of one tick for one container
 //! envelope = group (u16 + UTF-8) | from u32 | to u32 | message   (codec.rs)
 //! ```
 //!
-//! The words are here because they are on the wire; what they mean is the page of the folder `raft`.
-//! Invariants: decode(encode(x)) == x; no bytes panic or allocate more than they are.
+//! The types are defined here because they are sent over the wire; the top-level `raft` module documents the algorithm.
+//! Invariants: `decode(encode(x)) == x`; no input causes a panic or an allocation larger than the input.
 
 mod codec;
 mod envelopes;
@@ -39,7 +39,7 @@ pub use roster::{Frame, Incarnation, ROSTER_MAX, Roster};
 pub struct Term(pub i32);
 
 impl Term {
-    /// The one after it.
+    /// Returns the next term.
     ///
     /// # Panics
     /// After two billion elections.
@@ -70,8 +70,8 @@ impl fmt::Display for MemberId {
 /// The end of a log as an election compares it: Raft's (lastLogTerm, lastLogIndex), in that order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogEnd {
-    /// The epoch of its last byte; 0 of an empty log.
+    /// The epoch of the log's last byte; 0 for an empty log.
     pub epoch: Term,
-    /// Its written end.
+    /// The offset up to which the log has been written.
     pub end: PhysicalOffset,
 }

@@ -1,4 +1,5 @@
-//! Which members are in a container: said once after the greeting, and whole again whenever it changes.
+//! The roster, which lists the Raft members that a container hosts. It is sent after the handshake, and again in full
+//! whenever it changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,32 +8,32 @@ use super::codec::Reader;
 use super::envelopes::{EnvelopeError, FRAME_HEAD_BYTES, group, put_group};
 use super::{Envelope, MemberId, decode_frame};
 
-/// Stands where a frame of envelopes has their number, which is at most [`super::ENVELOPES_MAX`].
+/// Marks a roster frame. It takes the place of the envelope count, which is at most [`super::ENVELOPES_MAX`].
 const ROSTER_MARKER: u16 = u16::MAX;
 
-/// Members of one container at most.
+/// Maximum number of members in a roster.
 pub const ROSTER_MAX: usize = 1_024;
 
 /// The members in one container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster(pub BTreeMap<(Arc<str>, MemberId), Incarnation>);
 
-/// Which life of a member this is: grows whenever the container starts it again.
+/// The incarnation of a member, which increases whenever the container restarts the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Incarnation(pub u32);
 
-/// What comes on a stream after the greeting.
+/// A frame that follows the handshake on a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// Letters; none of them is a sign of life.
+    /// A batch of Raft messages. An empty batch is a keepalive.
     Letters(Vec<Envelope>),
-    /// Who is there now.
+    /// The members that the sending container hosts now.
     Roster(Roster),
 }
 
 impl Roster {
-    /// Appends it as one frame: `length u32 | ROSTER u16 | count u16 | count x (group u16 + UTF-8, member u32, life u32)`. Groups without a lawful
-    /// name and members beyond [`ROSTER_MAX`] are left out.
+    /// Appends the roster as one frame: `length u32 | 0xFFFF u16 | count u16 | count x (group u16 + UTF-8, member u32,
+    /// incarnation u32)`. Groups with an invalid name and members beyond [`ROSTER_MAX`] are omitted.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&[0; FRAME_HEAD_BYTES + 2]);
@@ -45,7 +46,7 @@ impl Roster {
             out.extend_from_slice(&incarnation.0.to_be_bytes());
             count += 1;
         }
-        // ROSTER_MAX times some 300 bytes.
+        // The length is at most `ROSTER_MAX` times about 300 bytes, so it fits.
         let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
         out[start..start + 4].copy_from_slice(&length.to_be_bytes());
         out[start + 4..start + 6].copy_from_slice(&ROSTER_MARKER.to_be_bytes());
@@ -54,7 +55,7 @@ impl Roster {
 }
 
 impl Frame {
-    /// From the bytes of one whole frame, whose length [`super::frame_length`] gave.
+    /// Decodes one complete frame, whose length [`super::frame_length`] returned.
     ///
     /// # Errors
     /// [`EnvelopeError`]; the stream cannot be trusted any more.

@@ -1,4 +1,4 @@
-//! The stored record: one message as it lies in the commit log and goes out with every pull.
+//! The stored record: one message in the format of the commit log and of pull responses.
 //!
 //! ```text
 //!   0 total size i32   4 magic i32    8 body crc i32   12 queue id i32   16 flag i32   20 queue offset i64
@@ -7,11 +7,11 @@
 //!   . body length i32, body | topic length u8 (V1) or i16 (V2), topic | properties length i16, properties
 //! ```
 //!
-//! A host is an address of 4 or 16 bytes and a port i32. At the end of a file stands `remaining i32, BLANK_MAGIC` and nothing of meaning.
-//! Follows `MessageExtEncoder`, `CommitLog.checkMessageAndReturnSize` and `MessageDecoder`.
+//! A host is an address of 4 or 16 bytes and a port i32. A file ends with the filler `remaining i32, BLANK_MAGIC`,
+//! followed by unused bytes. Follows `MessageExtEncoder`, `CommitLog.checkMessageAndReturnSize` and `MessageDecoder`.
 //!
-//! Invariants: a view borrows, nothing is copied; a record is only a record if its parts add up to its total size.
-//! Must not know files: how far a log goes and what to do with a bad record is the store's business.
+//! Invariants: a view borrows and copies nothing; a record is valid only if its parts add up to its total size. The
+//! module must not depend on files: the store decides where the log ends and what to do with a corrupt record.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -21,8 +21,8 @@ use super::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use super::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
 use super::{message_id, properties};
 
-/// Magic of records whose topic length takes one byte. Java writes topics over 127 bytes so too when `autoMessageVersionOnTopicLen` is off,
-/// and then takes the length for a negative one.
+/// Magic of records whose topic length takes one byte. Java writes topics over 127 bytes so too when
+/// `autoMessageVersionOnTopicLen` is off, and then takes the length for a negative one.
 pub const MAGIC_V1: i32 = 0xDAA3_20A7_u32 as i32;
 /// Magic of records whose topic length takes two bytes; used for topics over 127 bytes.
 pub const MAGIC_V2: i32 = 0xDAA3_20AB_u32 as i32;
@@ -39,11 +39,11 @@ const SYS_FLAG_AT: usize = 36;
 const BORN_HOST_AT: usize = 48;
 const TOPIC_LENGTH_V1_MAX: usize = 127;
 
-/// Why bytes are not a record.
+/// The reason why bytes are not a valid record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// The record goes on behind the bytes that are there.
-    #[error("a record of {needed} bytes, {available} are there")]
+    /// The record extends beyond the available bytes.
+    #[error("the record needs {needed} bytes, but only {available} are available")]
     NeedMore {
         /// Bytes of the record; 8 when its size is not known yet.
         needed: usize,
@@ -57,9 +57,9 @@ pub enum RecordError {
         remaining: i32,
     },
     /// Neither record nor filler.
-    #[error("magic {magic:#010X} is none of a record")]
+    #[error("magic {magic:#010X} is not that of a record")]
     BadMagic {
-        /// What stands in its place; 0 where nothing has been written.
+        /// The magic number found; 0 where nothing has been written.
         magic: i32,
     },
     /// The parts do not add up to the total size.
@@ -75,7 +75,7 @@ pub enum RecordError {
     BadCrc {
         /// As stored.
         stored: u32,
-        /// Of the body that is there.
+        /// The CRC computed from the body.
         computed: u32,
     },
     /// A port above 65535 or a topic that is not UTF-8: no broker writes these.
@@ -86,12 +86,13 @@ pub enum RecordError {
     },
 }
 
-/// Whether [`RecordView::parse`] compares the body with its CRC. Records just received or recovered need it, records read again do not.
+/// Whether [`RecordView::parse`] compares the body with its CRC. Records just received or recovered need it, records
+/// read again do not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyCrc {
     /// Compare; an empty body is never compared, as in Java.
     Check,
-    /// Trust the store.
+    /// Skip the comparison and trust the store.
     Trust,
 }
 
@@ -128,7 +129,8 @@ impl RecordHeader {
     }
 }
 
-/// What a reader needs to get past a record, without looking at what is in it: as many bytes as are given, and their parts add up.
+/// A lightly parsed record: just enough to check that its parts add up to its size, so that a reader can skip it
+/// safely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFrame<'a> {
     /// As in [`RecordView`].
@@ -142,7 +144,8 @@ pub struct RecordFrame<'a> {
 }
 
 impl<'a> RecordFrame<'a> {
-    /// Where the lengths of topic and properties stand, as far as the lengths before them lead there.
+    /// Returns the positions of the topic length and properties length fields, or nothing if the preceding lengths
+    /// point outside `record`.
     #[must_use]
     pub fn lengths_at(record: &[u8]) -> Vec<usize> {
         let i32_at = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
@@ -159,7 +162,7 @@ impl<'a> RecordFrame<'a> {
         vec![topic_at, topic_at + topic]
     }
 
-    /// The frame of exactly these bytes; none when they are no record.
+    /// Parses `record`, or returns `None` unless it is exactly one well-formed record.
     #[must_use]
     pub fn parse(record: &'a [u8]) -> Option<RecordFrame<'a>> {
         let i32_at = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
@@ -167,7 +170,7 @@ impl<'a> RecordFrame<'a> {
         let sys_flag = i32_at(SYS_FLAG_AT)?;
         let ipv6_hosts = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
         let body_at = RECORD_SIZE_MIN - 3 + 12 * ipv6_hosts;
-        // Clients take no port above 65535.
+        // Clients reject a port above 65535.
         let store_time_at = store_timestamp_at(record);
         let has_valid_ports = record.get(store_time_at - 4..store_time_at - 2)? == [0; 2]
             && record.get(body_at - 20..body_at - 18)? == [0; 2];
@@ -201,9 +204,9 @@ pub struct RecordView<'a> {
     pub queue_id: QueueId,
     /// The user's flag.
     pub flag: i32,
-    /// Number within the queue; 0 for prepared and rolled back messages.
+    /// The queue offset; 0 for prepared and rolled back messages.
     pub queue_offset: QueueOffset,
-    /// Where the record says it lies.
+    /// The commit log offset stored in the record.
     pub physical_offset: PhysicalOffset,
     /// Bits of `sys_flag`.
     pub sys_flag: i32,
@@ -215,9 +218,9 @@ pub struct RecordView<'a> {
     pub store_timestamp: Millis,
     /// The broker's address.
     pub store_host: SocketAddr,
-    /// How often a consumer has given the message back.
+    /// The number of consumption retries so far.
     pub reconsume_times: i32,
-    /// Where the prepared message of a committed transaction lies, else 0.
+    /// For a committed transaction, the commit log offset of its half message; otherwise 0.
     pub prepared_transaction_offset: PhysicalOffset,
     /// The body as sent, maybe compressed.
     pub body: &'a [u8],
@@ -296,7 +299,7 @@ impl<'a> RecordView<'a> {
     /// The properties as text; what is not UTF-8 in them becomes U+FFFD, as when Java reads them.
     #[must_use]
     pub fn properties_text(&self) -> std::borrow::Cow<'a, str> {
-        // The strict check is many times faster.
+        // Try strict UTF-8 validation first, because it is many times faster than the lossy conversion.
         str::from_utf8(self.properties).map_or_else(|_| String::from_utf8_lossy(self.properties), Into::into)
     }
 
@@ -336,7 +339,7 @@ fn check_crc(stored: u32, body: &[u8]) -> Result<(), RecordError> {
     if computed == stored { Ok(()) } else { Err(RecordError::BadCrc { stored, computed }) }
 }
 
-/// The records of a pull's or query's answer, back to back; nothing follows an error.
+/// Iterates over the consecutive records in a pull or query response. Iteration ends after an error.
 pub fn records(mut bytes: &[u8], body_crc: BodyCrc) -> impl Iterator<Item = Result<RecordView<'_>, RecordError>> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {
@@ -391,7 +394,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What a record is made of, before the log gives it its place and time.
+/// The contents of a record before the commit log assigns its offsets and store time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewRecord<'a> {
     /// Topic.
@@ -408,9 +411,9 @@ pub struct NewRecord<'a> {
     pub born_host: SocketAddr,
     /// The broker's own address, as clients know it.
     pub store_host: SocketAddr,
-    /// How often a consumer has given the message back.
+    /// The number of consumption retries so far.
     pub reconsume_times: i32,
-    /// Where the prepared message of a committed transaction lies, else 0.
+    /// For a committed transaction, the commit log offset of its half message; otherwise 0.
     pub prepared_transaction_offset: PhysicalOffset,
     /// Body.
     pub body: &'a [u8],
@@ -418,7 +421,8 @@ pub struct NewRecord<'a> {
     pub properties: &'a [u8],
 }
 
-/// Why a message cannot become a record; Java answers MESSAGE_ILLEGAL or PROPERTIES_SIZE_EXCEEDED (both code 13).
+/// The reason why a message cannot be encoded. Java responds with MESSAGE_ILLEGAL or PROPERTIES_SIZE_EXCEEDED (both
+/// code 13).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// The properties do not fit in their i16 length.
@@ -434,7 +438,7 @@ pub enum EncodeError {
         length: usize,
     },
     /// The record does not fit in its i32 size.
-    #[error("a record of {size} bytes")]
+    #[error("a record of {size} bytes is too large")]
     RecordTooLong {
         /// Bytes of the record.
         size: usize,
@@ -454,7 +458,8 @@ pub fn size_of(record: &NewRecord<'_>) -> usize {
     RECORD_SIZE_MIN + host(&record.born_host) + host(&record.store_host) + topic_length + variable_bytes
 }
 
-/// Appends the record with queue offset, physical offset and store timestamp 0, for [`patch`] to fill in under the append; returns its size.
+/// Appends the record with queue offset, physical offset and store timestamp 0, for [`patch`] to fill in under the
+/// append; returns its size.
 ///
 /// # Errors
 /// A length does not fit in its field; nothing is appended.
@@ -462,7 +467,7 @@ pub fn encode(record: &NewRecord<'_>, out: &mut BytesMut) -> Result<usize, Encod
     encode_with_crc(record, body_crc(record.body), out)
 }
 
-/// The same for who knows [`body_crc`] already.
+/// Like `encode`, for callers that have already computed [`body_crc`].
 pub(crate) fn encode_with_crc(record: &NewRecord<'_>, crc: u32, out: &mut BytesMut) -> Result<usize, EncodeError> {
     let properties_length = properties_length(record.properties)?;
     let topic_length =
@@ -512,7 +517,7 @@ fn put_host(host: &SocketAddr, out: &mut BytesMut) {
     out.put_u32(u32::from(host.port()));
 }
 
-/// Gives the encoded record at the start of `record` its place and time.
+/// Writes the offsets and the store time into the encoded record at the start of `record`.
 ///
 /// Panics if `record` is not one that [`encode`] wrote.
 pub fn patch(record: &mut [u8], queue_offset: QueueOffset, physical_offset: PhysicalOffset, store_timestamp: Millis) {

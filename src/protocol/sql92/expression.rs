@@ -1,4 +1,4 @@
-//! What an expression says of a message, with SQL's third answer: unknown.
+//! The expression tree and its evaluation with SQL's three-valued logic: true, false or unknown.
 
 use std::cmp::Ordering;
 
@@ -10,16 +10,17 @@ const NODE_COST: usize = 10;
 /// A property, as an index into the distinct names that the expression uses.
 pub(super) type PropertyIndex = usize;
 
-/// An expression or a part of one. From `Condition` on they are true, false or unknown.
+/// A node of the expression tree. The variants from `Condition` on evaluate to true, false or unknown.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expression {
-    /// A text, a number, TRUE or FALSE; none is NULL.
+    /// A string, a number, TRUE or FALSE; `None` is NULL.
     Literal(Option<Value<String>>),
     /// The value of a property, which is a text.
     Property(PropertyIndex),
     /// `-x`.
     Negative(Box<Expression>),
-    /// A property where a condition is expected. As no text is TRUE, it is false or, without the property, unknown.
+    /// A bare property used as a condition. A string is never TRUE, so this is false, or unknown if the property is
+    /// absent.
     Condition(PropertyIndex),
     Not(Box<Expression>),
     And(Vec<Expression>),
@@ -38,7 +39,7 @@ pub(super) enum Expression {
         texts: Vec<String>,
         negated: bool,
     },
-    /// `x CONTAINS 'part'` and its like, or NOT.
+    /// `x [NOT] CONTAINS 'pattern'`, or the same with STARTSWITH or ENDSWITH.
     Substring {
         position: MatchPosition,
         operand: Box<Expression>,
@@ -47,7 +48,7 @@ pub(super) enum Expression {
     },
 }
 
-/// `<` and its like.
+/// An ordering operator: `<`, `<=`, `>` or `>=`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ComparisonOp {
     Less,
@@ -67,7 +68,7 @@ impl ComparisonOp {
     }
 }
 
-/// Where a part of a text is looked for.
+/// The position in a string at which a pattern must match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MatchPosition {
     Start,
@@ -91,7 +92,7 @@ pub(super) type Properties<'a> = [Option<&'a str>];
 type ConditionResult = Result<Option<bool>, Incomparable>;
 
 impl Expression {
-    /// Whether it may stand beside AND, OR and NOT, and not beside `<`.
+    /// Returns whether the expression is boolean, and so a valid operand of AND, OR and NOT but not of `<`.
     pub(super) fn is_condition(&self) -> bool {
         match self {
             Expression::Literal(value) => matches!(value, None | Some(Value::Boolean(_))),
@@ -116,7 +117,7 @@ impl Expression {
             }
             Expression::And(conditions) | Expression::Or(conditions) => sum(conditions, scans),
             Expression::Equal(operands) => match &**operands {
-                // The comparison ends with the literal, however long the property is.
+                // The comparison reads at most as many bytes as the literal has, however long the property is.
                 [Expression::Property(_), literal @ Expression::Literal(Some(Value::Text(_)))] => literal.cost(scans),
                 operands => sum(operands, scans),
             },
@@ -137,7 +138,7 @@ impl Expression {
         NODE_COST + operands
     }
 
-    /// Its value for a message; NULL is none.
+    /// Evaluates the expression to a value; `None` is NULL.
     fn value<'a>(&'a self, properties: &Properties<'a>) -> Result<Option<Value<&'a str>>, Incomparable> {
         match self {
             Expression::Literal(value) => Ok(value.as_ref().map(Value::borrowed)),
@@ -183,7 +184,8 @@ impl Expression {
     }
 }
 
-/// AND or OR: the first answer that decides, which for AND is false and for OR true; else unknown if one of them is.
+/// Evaluates AND (`decisive` is false) or OR (`decisive` is true). Stops at the first decisive result; without one, the
+/// result is unknown if any operand is.
 fn short_circuit(decisive: bool, results: impl Iterator<Item = ConditionResult>) -> ConditionResult {
     let mut known = Some(!decisive);
     for result in results {
@@ -196,7 +198,7 @@ fn short_circuit(decisive: bool, results: impl Iterator<Item = ConditionResult>)
     Ok(known)
 }
 
-/// `=`. Two that are not there are equal, and what is there differs from what is not; the other way round it is unknown.
+/// Evaluates `=` as Java does: `NULL = NULL` is true, `value = NULL` is false, and `NULL = value` is unknown.
 fn equal(left: Option<Value<&str>>, right: Option<Value<&str>>) -> ConditionResult {
     match (left, right) {
         (Some(left), Some(right)) => Ok(Some(compare(left, right)?.is_eq())),

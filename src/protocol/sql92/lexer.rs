@@ -1,11 +1,10 @@
-//! Words of an expression (Java: the tokens of `SelectorParser.jj`).
+//! Lexer for SQL92 expressions (Java: the tokens of `SelectorParser.jj`).
 
 use super::SyntaxError;
 
 /// Characters of the expression that an error shows.
 const ERROR_CONTEXT_CHARS: usize = 24;
 
-/// One word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token<'t> {
     Not,
@@ -35,15 +34,15 @@ pub(super) enum Token<'t> {
     Integer(&'t str),
     /// A number with a fraction or an exponent.
     Float(&'t str),
-    /// What stands between quotes, in which two quotes are one.
+    /// The contents of a string literal, in which a quote is still escaped as two quotes.
     Text(&'t str),
     /// A property.
     Identifier(&'t str),
-    /// Nothing follows.
+    /// The end of the input.
     End,
 }
 
-/// Words that are no names, in whatever case.
+/// Reserved words, matched case-insensitively.
 const KEYWORDS: [(&str, Token<'_>); 12] = [
     ("NOT", Token::Not),
     ("AND", Token::And),
@@ -59,7 +58,7 @@ const KEYWORDS: [(&str, Token<'_>); 12] = [
     ("ENDSWITH", Token::EndsWith),
 ];
 
-/// The longest first.
+/// Operators, longest first so that `<=` is not read as `<`.
 const OPERATORS: [(&str, Token<'_>); 11] = [
     ("<>", Token::NotEqual),
     (">=", Token::GreaterOrEqual),
@@ -74,11 +73,11 @@ const OPERATORS: [(&str, Token<'_>); 11] = [
     ("-", Token::Minus),
 ];
 
-/// An expression, word by word.
+/// Splits an expression into tokens.
 pub(super) struct Lexer<'t> {
     text: &'t str,
     position: usize,
-    /// Where the last line that has an end has it.
+    /// The position of the last line break, or 0. A `--` after it does not start a comment.
     last_line_break: usize,
 }
 
@@ -87,19 +86,19 @@ impl<'t> Lexer<'t> {
         Lexer { text, position: 0, last_line_break: text.rfind(['\n', '\r']).unwrap_or(0) }
     }
 
-    /// The next word, and where it starts.
+    /// Returns the start position of the next token, and the token.
     pub(super) fn next_token(&mut self) -> Result<(usize, Token<'t>), SyntaxError> {
         self.skip_whitespace_and_comments();
         let start = self.position;
         let rest = &self.text[start..];
         let (token, length) = match rest.bytes().next() {
             None => (Token::End, 0),
-            Some(b'\'') => text(rest).ok_or_else(|| self.error(start, "a text without an end"))?,
-            Some(b'0'..=b'9' | b'.') => number(rest).ok_or_else(|| self.error(start, "no number"))?,
+            Some(b'\'') => text(rest).ok_or_else(|| self.error(start, "an unterminated string"))?,
+            Some(b'0'..=b'9' | b'.') => number(rest).ok_or_else(|| self.error(start, "an invalid number"))?,
             Some(first) if is_identifier_byte(first) => name(rest),
             Some(_) => {
                 let operator = OPERATORS.iter().find(|(operator, _)| rest.starts_with(operator));
-                let (operator, token) = operator.ok_or_else(|| self.error(start, "a character that has no meaning"))?;
+                let (operator, token) = operator.ok_or_else(|| self.error(start, "an unexpected character"))?;
                 (*token, operator.len())
             }
         };
@@ -129,7 +128,8 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// Bytes of the comment that begins here; two hyphens begin one only if the line has an end.
+    /// Returns the length of the comment at the current position, or 0. `--` starts a comment only if a line break
+    /// follows.
     fn comment_len(&self) -> usize {
         let rest = &self.text[self.position..];
         let end = match rest.as_bytes() {
@@ -141,7 +141,8 @@ impl<'t> Lexer<'t> {
     }
 }
 
-/// The longest text at the start, whose last quote is the last one that may be: the first of two that nothing follows.
+/// Lexes the longest string literal at the start of `rest`. If the literal is otherwise unterminated, the first quote
+/// of its last doubled quote closes it.
 fn text(rest: &str) -> Option<(Token<'_>, usize)> {
     let (mut end, mut from) = (None, 1);
     while let Some(quote) = rest[from..].find('\'') {
@@ -155,7 +156,7 @@ fn text(rest: &str) -> Option<(Token<'_>, usize)> {
     end.map(|end| (Token::Text(&rest[1..end]), end + 1))
 }
 
-/// The longest number at the start. A whole one does not begin with 0, unless it is 0.
+/// Lexes the longest number at the start of `rest`. An integer other than 0 cannot start with 0.
 fn number(rest: &str) -> Option<(Token<'_>, usize)> {
     let digits = |from: usize| rest[from..].bytes().take_while(u8::is_ascii_digit).count();
     let integer_digits = digits(0);

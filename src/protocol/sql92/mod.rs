@@ -1,19 +1,21 @@
-//! SQL92 expressions over the properties of messages (Java: `rocketmq-filter`).
+//! SQL92 filter expressions over message properties (Java: `rocketmq-filter`).
 //!
 //! ```text
-//! a > 5 AND b IS NOT NULL --words.rs--> words --grammar.rs--> Expression --evaluate(properties)--> true | false | unknown | an error
-//!                                                             (expression.rs, value.rs)
+//! a > 5 AND b IS NOT NULL --lexer.rs--> tokens --parser.rs--> Expression (expression.rs, value.rs)
+//! Expression --evaluate(properties)--> true | false | unknown | an error
 //! ```
 //!
-//! Only what is true is wanted. The same expressions are refused as in Java, and the others have the same answer for every message; `tests/interop/sql92.rs`
-//! compares the two. What surprises in Java's language is therefore here too:
+//! A message matches only if the result is true. The parser rejects the same expressions as Java, and the others give
+//! the same result for every message; `tests/interop/sql92.rs` compares the two. Java's quirks therefore apply here
+//! too:
 //!
-//! - properties are texts, and take the type of what they are compared with: `a > 1` is an error where `a` is `1.5` or `3000000000`, and an error
-//!   anywhere leaves the message out, whatever stands behind an `OR`;
-//! - a property alone is never true, texts are only equal or not, and 0.0 is no number;
-//! - what follows a whole expression is ignored: `a LIKE 'x'` means `a`. [`Filter::ignored_from`] says so, for somebody to tell.
+//! - Properties are strings and are converted to the type of the other operand. `a > 1` is an error if `a` is `1.5` or
+//!   `3000000000`, and an error filters the message out, regardless of what follows an `OR`.
+//! - A bare property is never true, strings can only be compared for equality, and the literal 0.0 is rejected.
+//! - Input after a complete expression is ignored: `a LIKE 'x'` means `a`. [`Filter::ignored_from`] reports this so
+//!   that the caller can warn about it.
 //!
-//! Different: digits of other scripts and hexadecimal fractions in properties are no numbers here.
+//! Unlike in Java, non-ASCII digits and hexadecimal floats in properties are not numbers.
 
 mod expression;
 mod lexer;
@@ -29,21 +31,21 @@ use self::expression::{Expression, PropertyIndex};
 pub use self::value::Incomparable;
 use super::properties;
 
-/// Bytes of an expression at most.
+/// Maximum length of an expression in bytes.
 pub const LENGTH_MAX: usize = 64 * 1024;
 
-/// How deep parentheses, `NOT` and signs may stand in each other.
+/// Maximum nesting depth of parentheses, `NOT` and signs.
 pub const NESTING_MAX: usize = 100;
 
 /// The cost of splitting one byte of a message's properties into names and values, and of looking the names up.
 const PROPERTY_BYTE_COST: usize = 4;
 
-/// An expression that no message can be held against.
+/// A syntax error in a filter expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyntaxError {
-    /// Characters before the place.
+    /// The position of the error, as the number of characters before it.
     pub place: usize,
-    /// What stands there; nothing at the end.
+    /// The text at that position; empty at the end of the expression.
     pub found: String,
     /// What is wrong with it.
     pub reason: &'static str,
@@ -61,7 +63,7 @@ impl fmt::Display for SyntaxError {
     }
 }
 
-/// An expression that was read.
+/// A parsed filter expression.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Filter {
     condition: Expression,
@@ -73,7 +75,7 @@ pub struct Filter {
     ignored_from: Option<usize>,
 }
 
-/// Literals are numbers, never NaN.
+/// `Eq` is sound because number literals are never NaN.
 impl Eq for Filter {}
 
 impl Filter {
@@ -85,21 +87,21 @@ impl Filter {
         parser::parse(text)
     }
 
-    /// How many characters count, if others follow.
+    /// Returns the character position from which trailing input is ignored, if there is any.
     #[must_use]
     pub fn ignored_from(&self) -> Option<usize> {
         self.ignored_from
     }
 
-    /// Whether a message with these properties is wanted; `None` when that is unknown.
+    /// Evaluates the filter for a message with these properties; `None` is SQL's unknown.
     ///
     /// # Errors
-    /// [`Incomparable`] when a property is not what it is compared with.
+    /// [`Incomparable`] if a property cannot be converted to the type that it is compared with.
     pub fn evaluate(&self, properties: &str) -> Result<Option<bool>, Incomparable> {
         self.condition.evaluate(&self.prepare(properties).values)
     }
 
-    /// Whether a message with these properties is wanted for certain.
+    /// Returns whether the filter is true for these properties. Unknown and errors count as false.
     #[must_use]
     pub fn matches(&self, properties: &str) -> bool {
         self.prepare(properties).matches()
@@ -135,7 +137,7 @@ impl Evaluation<'_> {
         self.cost
     }
 
-    /// Whether the message is wanted for certain.
+    /// Returns whether the filter is true for the message. Unknown and errors count as false.
     #[must_use]
     pub fn matches(&self) -> bool {
         self.condition.evaluate(&self.values) == Ok(Some(true))

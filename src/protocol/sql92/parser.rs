@@ -1,11 +1,12 @@
-//! The grammar (Java: `SelectorParser.jj`), from what binds least to what binds most.
+//! Recursive-descent parser (Java: `SelectorParser.jj`). The grammar, from lowest to highest precedence:
 //!
 //! ```text
-//! any          all (OR all)*
-//! all          equality (AND equality)*
+//! or           and (OR and)*
+//! and          equality (AND equality)*
 //! equality     comparison (= comparison | <> comparison | IS [NOT] NULL)*
-//! comparison   operand (< > <= >= operand | [NOT] (BETWEEN operand AND operand | IN (texts) | CONTAINS | STARTSWITH | ENDSWITH text))*
-//! operand      + operand | - operand | NOT operand | literal | property | ( any )
+//! comparison   operand (< > <= >= operand | [NOT] (BETWEEN operand AND operand | IN (strings)
+//!                       | CONTAINS | STARTSWITH | ENDSWITH string))*
+//! operand      + operand | - operand | NOT operand | literal | property | ( or )
 //! ```
 
 use hashbrown::HashMap;
@@ -36,7 +37,7 @@ pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
 
 struct Parser<'t> {
     lexer: Lexer<'t>,
-    /// The word that comes next, and where it stands.
+    /// The lookahead token; `position` is where it starts.
     token: Token<'t>,
     position: usize,
     nesting: usize,
@@ -44,14 +45,14 @@ struct Parser<'t> {
 }
 
 impl<'t> Parser<'t> {
-    /// Takes the next word.
+    /// Consumes and returns the lookahead token.
     fn advance(&mut self) -> Result<Token<'t>, SyntaxError> {
         let (position, token) = self.lexer.next_token()?;
         self.position = position;
         Ok(std::mem::replace(&mut self.token, token))
     }
 
-    /// Takes the next word if it is this one.
+    /// Consumes the lookahead token if it equals `token`, and returns whether it did.
     fn accept(&mut self, token: Token<'_>) -> Result<bool, SyntaxError> {
         let is_next = self.token == token;
         if is_next {
@@ -68,18 +69,18 @@ impl<'t> Parser<'t> {
         self.lexer.error(self.position, reason)
     }
 
-    /// Expressions are read and evaluated by functions that call themselves.
+    /// Counts one level of nesting. The depth is limited because parsing and evaluation are recursive.
     fn enter_nesting(&mut self) -> Result<(), SyntaxError> {
         self.nesting += 1;
         if self.nesting > NESTING_MAX { Err(self.error("more than 100 levels")) } else { Ok(()) }
     }
 
-    /// Of several operators side by side each has the one before it as its operand: `a = b = c`.
+    /// Counts chained operators as nesting, because in `a = b = c` each one has the previous one as its operand.
     fn count_chained_operator(&mut self, number: usize) -> Result<(), SyntaxError> {
         if number < 2 { Ok(()) } else { self.enter_nesting() }
     }
 
-    /// What stands at `place`, as something that may be true.
+    /// Converts the expression that starts at `position` to a condition, or fails if it cannot be one.
     fn into_condition(&self, position: usize, expression: Expression) -> ParseResult {
         match expression {
             Expression::Property(property) => Ok(Expression::Condition(property)),
@@ -179,7 +180,7 @@ impl<'t> Parser<'t> {
         Ok(left)
     }
 
-    /// Only numbers and properties are less or greater than others.
+    /// Checks that the operands of an ordering comparison are numbers or properties.
     fn check_numeric_operands(&self, position: usize, operands: &[&Expression]) -> Result<(), SyntaxError> {
         let is_numeric = |operand: &&Expression| match operand {
             Expression::Literal(value) => value.as_ref().is_some_and(Value::is_number),
@@ -240,7 +241,7 @@ impl<'t> Parser<'t> {
     }
 
     fn string_literal(&mut self) -> Result<String, SyntaxError> {
-        let Token::Text(text) = self.token else { return Err(self.error("a text in single quotes is expected")) };
+        let Token::Text(text) = self.token else { return Err(self.error("a string in single quotes is expected")) };
         self.advance()?;
         Ok(text.replace("''", "'"))
     }

@@ -1,4 +1,4 @@
-//! What the language means. That it means the same in Java is shown by `tests/interop/sql92.rs`.
+//! Tests of the language's semantics. `tests/interop/sql92.rs` checks that Java agrees.
 
 use super::*;
 
@@ -58,12 +58,12 @@ fn syntax_errors_report_their_position() {
     };
     check("", "a property, a literal or ( is expected, at the end of the expression");
     check("a >", "a property, a literal or ( is expected, at the end of the expression");
-    check("ä = 1", "a character that has no meaning, at character 1 of the expression: ä = 1");
+    check("ä = 1", "an unexpected character, at character 1 of the expression: ä = 1");
     check(
         "t = 'ä' AND a > 'x'",
         "only numbers and properties are less or greater than others, at character 15 of the expression: > 'x'",
     );
-    check("a = 'open", "a text without an end, at character 5 of the expression: 'open");
+    check("a = 'open", "an unterminated string, at character 5 of the expression: 'open");
     check(
         "a = NULL",
         "nothing is equal to NULL: write IS NULL or IS NOT NULL, at character 3 of the expression: = NULL",

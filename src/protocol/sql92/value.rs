@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-/// A literal, or what a part of an expression is for one message.
+/// A literal, or the value of a subexpression for one message.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Value<T> {
     Text(T),
@@ -12,9 +12,9 @@ pub(super) enum Value<T> {
     Double(f64),
 }
 
-/// A property is not what it is compared with. The message is left out.
+/// The error when a property cannot be converted to the type that it is compared with. The message is filtered out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a property is not what it is compared with")]
+#[error("a property cannot be converted to the type that it is compared with")]
 pub struct Incomparable;
 
 impl Value<String> {
@@ -34,7 +34,7 @@ impl Value<String> {
 }
 
 impl Value<&str> {
-    /// `-x`; of what is no number nothing.
+    /// Returns `-x`, or `None` if the value is not a number.
     pub(super) fn negated(self) -> Option<Self> {
         match self {
             Value::Int(number) => Some(Value::Int(number.wrapping_neg())),
@@ -45,7 +45,7 @@ impl Value<&str> {
     }
 }
 
-/// The order of two values; a text becomes what the other one is.
+/// Compares two values. A string is converted to the type of the other value.
 pub(super) fn compare(left: Value<&str>, right: Value<&str>) -> Result<Ordering, Incomparable> {
     Ok(match (left, right) {
         (Value::Text(left), Value::Text(right)) => left.cmp(right),
@@ -62,7 +62,7 @@ pub(super) fn compare(left: Value<&str>, right: Value<&str>) -> Result<Ordering,
     })
 }
 
-/// The order of two values by `<` and its like, for which texts must be numbers.
+/// Compares two values for an ordering operator such as `<`, which parses strings as numbers.
 pub(super) fn compare_numeric(left: Value<&str>, right: Value<&str>) -> Result<Ordering, Incomparable> {
     match (left, right) {
         (Value::Text(left), Value::Text(right)) => Ok(parse_double(left)?.total_cmp(&parse_double(right)?)),
@@ -94,7 +94,7 @@ fn as_double(number: Value<&str>) -> f64 {
     }
 }
 
-/// `Double.valueOf`: blanks around it and a type behind it do not count.
+/// Parses like Java's `Double.valueOf`, which ignores surrounding whitespace and a type suffix.
 pub(super) fn parse_double(text: &str) -> Result<f64, Incomparable> {
     let text = text.trim_matches(|character| character <= ' ');
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
@@ -104,7 +104,7 @@ pub(super) fn parse_double(text: &str) -> Result<f64, Incomparable> {
         _ => {}
     }
     let number = text.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(text);
-    // Words for infinity and the like are other ones in Rust.
+    // Rust also accepts words such as `inf` and `nan`, which Java rejects.
     let is_plain = number.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'+' | b'-' | b'.' | b'e' | b'E'));
     if is_plain { number.parse().map_err(|_| Incomparable) } else { Err(Incomparable) }
 }

@@ -1,29 +1,33 @@
-//! A client that is given several Proxies writes them all into `:authority`, as `10.0.0.1:8081,10.0.0.2:8081`. That is no part of a URI, and
-//! `h2` would reset every call. The Proxy has no use for the field, so its value is overwritten before `h2` reads it.
+//! Masking of the HTTP/2 `:authority` header. A client configured with several Proxies lists them all in this header,
+//! as in `10.0.0.1:8081,10.0.0.2:8081`. That is not a valid URI authority, so `h2` would reset every call. The Proxy
+//! does not need the header, so it overwrites the value before `h2` reads it.
 //!
-//! No length on the wire changes. Decoded, the value is no longer than before, so HPACK's table keeps all that the client thinks it has.
+//! Masking changes no length on the wire. The decoded value is no longer than the original, so the HPACK dynamic table
+//! still holds every entry that the client expects.
 
 use super::header_filter::{self, FRAME_HEADER_BYTES, HEADERS, PADDED, PRIORITY, PRIORITY_BYTES};
 use super::metadata::PendingMetadata;
 
-// RFC 9113.
+// Protocol constants from RFC 9113 (HTTP/2).
 const PREFACE_BYTES: usize = 24;
 const CONTINUATION: u8 = 9;
 
 const AUTHORITY_NAME: &[u8] = b":authority";
 
-/// Follows the frames of a client, however they are cut. Pure; what is malformed is left to `h2`.
+/// An incremental parser of a client's HTTP/2 frames that overwrites the `:authority` value. The input may be split at
+/// any byte. It does no I/O, and leaves malformed input for `h2` to reject.
 pub struct AuthorityMask {
     frame_header: [u8; FRAME_HEADER_BYTES],
     header_filled: usize,
-    /// Bytes until the next frame.
+    /// The number of bytes left before the next frame starts.
     frame_remaining: usize,
     state: HpackState,
-    /// The last frame ended with padding, so `next` says nothing of a block that goes on.
+    /// Whether the previous frame ended with padding. If so, `state` is not valid for a CONTINUATION frame that
+    /// follows.
     was_padded: bool,
 }
 
-/// What the next byte of a block of headers is (RFC 7541, sections 5 and 6).
+/// The meaning of the next byte in an HPACK header block (RFC 7541, sections 5 and 6).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HpackState {
     FieldStart,
@@ -36,7 +40,7 @@ enum HpackState {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LiteralKind {
-    /// As far as it is read, it is [`AUTHORITY_NAME`].
+    /// A header name that matches [`AUTHORITY_NAME`] so far.
     Name,
     OtherName,
     Authority,
@@ -56,8 +60,8 @@ impl Default for AuthorityMask {
 }
 
 impl AuthorityMask {
-    /// Like [`AuthorityMask::apply`], but also removes headers, and stores those that the Proxy reads in `heads`. Returns how many
-    /// bytes are left, which is never 0 unless `bytes` is empty.
+    /// Like [`AuthorityMask::apply`], but also removes headers, and stores those that the Proxy uses in `pending`.
+    /// Returns the number of bytes that remain, which is never 0 unless `bytes` is empty.
     pub fn filter_headers(&mut self, bytes: &mut [u8], pending: &mut PendingMetadata) -> usize {
         let (mut read, mut kept) = (0, 0);
         while let rest @ [_, ..] = &mut bytes[read..] {
@@ -81,7 +85,7 @@ impl AuthorityMask {
         kept
     }
 
-    /// Takes the next bytes of the connection.
+    /// Processes the connection's next bytes, masking any `:authority` value in place.
     pub fn apply(&mut self, mut bytes: &mut [u8]) {
         while let Some(byte) = bytes.first_mut() {
             let mut taken = 1;
@@ -142,7 +146,7 @@ impl HpackState {
             HpackState::Length(mut kind) => {
                 match kind {
                     LiteralKind::Name if usize::from(*byte) != AUTHORITY_NAME.len() => kind = LiteralKind::OtherName,
-                    // Not in Huffman's code any more.
+                    // Clear the Huffman flag, because the replacement value is plain text.
                     LiteralKind::Authority => *byte &= 0x7f,
                     _ => {}
                 }
@@ -176,7 +180,7 @@ impl HpackState {
 }
 
 impl LiteralKind {
-    /// What comes next when so many of its bytes are left.
+    /// Returns the parser state when `remaining` bytes of this literal are still to be read.
     fn state_with_remaining(self, remaining: u32) -> HpackState {
         match self {
             kind if remaining > 0 => HpackState::Bytes { kind, remaining },

@@ -1,7 +1,8 @@
-//! The socket under `h2`, which by itself reads a few KiB at a time and writes each long frame and each answer to a ping alone.
+//! A buffering layer between the socket and `h2`. Without it, `h2` reads only a few KiB at a time, and makes a separate
+//! write for each long frame and each ping response.
 //!
 //! ```text
-//! socket --one read--> sieve, mask --> h2 --> all that one poll of the task writes --one write--> socket
+//! socket --one read--> header_filter, authority --> h2 --> output of one poll of the task --one write--> socket
 //! ```
 
 use std::cell::{Cell, RefCell};
@@ -19,17 +20,17 @@ use super::metadata::{CallMetadata, PendingMetadata};
 use crate::env::Stream;
 use crate::proxy::locked;
 
-/// Bytes of one read, and from which on what is to be written does not wait for more.
+/// The size of one read, and the amount of buffered output at which it is written without waiting for more.
 const BUFFER_BYTES: usize = 64 << 10;
 
 thread_local! {
-    /// One for all connections of a thread, so that an idle one keeps nothing.
-    static BURST: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
-    /// The same for writing: it is lent to a connection until that has sent.
-    static SPARE: Cell<BytesMut> = Cell::default();
+    /// The read buffer. All connections of a thread share it, so that an idle connection holds no buffer.
+    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
+    /// The thread's spare write buffer. A connection borrows it until its output has been written.
+    static SPARE_WRITE_BUFFER: Cell<BytesMut> = Cell::default();
 }
 
-/// `h2` has one handle and the connection's task the other.
+/// A shared handle to the socket. `h2` holds one clone and the connection's task holds the other.
 #[derive(Clone)]
 pub(super) struct BufferedSocket(Arc<Mutex<SocketState>>);
 
@@ -37,12 +38,12 @@ struct SocketState {
     stream: Stream,
     mask: AuthorityMask,
     pending_metadata: PendingMetadata,
-    /// What `h2` had no room for.
+    /// Received bytes that did not fit into the read buffer of `h2`.
     unread: Bytes,
     unwritten: BytesMut,
-    /// The task sends at the end of this poll.
+    /// Whether flushes are deferred until the task's current poll ends.
     is_corked: bool,
-    /// The socket has not taken all, or TLS still holds some.
+    /// Whether a write is incomplete: the socket has not accepted all output, or the TLS layer still buffers some.
     is_stalled: bool,
 }
 
@@ -60,19 +61,20 @@ impl BufferedSocket {
         })))
     }
 
-    /// The headers of a new stream that `h2` has not seen.
+    /// Removes and returns the headers of a new stream that were extracted before `h2` saw them.
     pub(super) fn take_metadata(&self, stream: h2::StreamId) -> CallMetadata {
         locked(&self.0).pending_metadata.take(stream.as_u32())
     }
 
-    /// Runs `future`, and sends what each poll of it has written in one piece.
+    /// Runs `future`, and combines the output of each poll into a single write.
     pub(super) fn corked<F: Future + Unpin>(&self, mut future: F) -> impl Future<Output = io::Result<F::Output>> {
         poll_fn(move |context| {
             locked(&self.0).is_corked = true;
             let polled = Pin::new(&mut future).poll(context);
             let mut state = locked(&self.0);
             state.is_corked = false;
-            // One that has stalled is left to `h2`, which may wait for it and flushes whenever the socket wakes the task.
+            // A stalled write is left to `h2`, which may be waiting for it and flushes whenever the socket wakes the
+            // task.
             if !state.is_stalled {
                 let _may_be_pending = state.poll_send(context)?;
             }
@@ -92,7 +94,7 @@ impl SocketState {
             }
         }
         if self.is_stalled {
-            SPARE.set(std::mem::take(&mut self.unwritten));
+            SPARE_WRITE_BUFFER.set(std::mem::take(&mut self.unwritten));
             ready!(Pin::new(&mut self.stream).poll_flush(context))?;
             self.is_stalled = false;
         }
@@ -108,7 +110,7 @@ impl AsyncRead for BufferedSocket {
             buffer.put_slice(&state.unread.split_to(delivered));
             return Poll::Ready(Ok(()));
         }
-        BURST.with_borrow_mut(|read_buffer| {
+        READ_BUFFER.with_borrow_mut(|read_buffer| {
             let mut read = ReadBuf::new(read_buffer);
             ready!(Pin::new(&mut state.stream).poll_read(context, &mut read))?;
             let kept = state.mask.filter_headers(read.filled_mut(), &mut state.pending_metadata);
@@ -128,13 +130,14 @@ impl AsyncWrite for BufferedSocket {
         }
         let taken = bytes.len().min(BUFFER_BYTES);
         if state.unwritten.capacity() == 0 {
-            state.unwritten = SPARE.take();
+            state.unwritten = SPARE_WRITE_BUFFER.take();
         }
         state.unwritten.extend_from_slice(&bytes[..taken]);
         Poll::Ready(Ok(taken))
     }
 
-    /// Then `h2` copies only the shortest messages into a buffer of its own, which an idle connection would keep.
+    /// Returning `true` makes `h2` copy only the shortest messages into its own buffer. That keeps the buffer small,
+    /// which matters because an idle connection retains it.
     fn is_write_vectored(&self) -> bool {
         true
     }

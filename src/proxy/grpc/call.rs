@@ -1,4 +1,4 @@
-//! One call: who makes it, its requests, its responses and its end.
+//! A single gRPC call: its caller, request stream, response stream and final status.
 
 use std::fmt::Write;
 use std::future::poll_fn;
@@ -25,26 +25,26 @@ use crate::proxy::error::require;
 use crate::proxy::session::Session;
 use crate::proxy::{Error, Shared};
 
-/// Bytes of a request without the bodies of messages.
+/// The maximum size of a request in bytes, not counting message bodies.
 pub(super) const REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// Requests and responses of this size are on no account: the number of calls bounds them, and an ack is never refused for lack of room.
+/// Requests and responses up to this size are not charged to the memory budget. The limit on concurrent calls already
+/// bounds them, and this way an ack is never rejected for lack of memory.
 pub(super) const SMALL_MESSAGE_BYTES: usize = 2 * 1024;
 
-/// How long a request may take to arrive, and a client to take the next bytes of a response.
+/// How long a request may take to arrive, and how long a client may take to accept the next bytes of a response.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes of a client's id.
+/// The maximum length of a client id in bytes.
 const CLIENT_ID_BYTES_MAX: usize = 512;
 
-/// One call.
 pub(in crate::proxy) struct Call {
     pub caller: Caller,
     pub requests: Requests,
     pub responses: Responses,
 }
 
-/// What the head of a call says.
+/// The calling client's connection, and the information in the call's headers.
 pub(in crate::proxy) struct Caller {
     pub peer: Arc<Peer>,
     pub(super) started_at: Duration,
@@ -53,25 +53,26 @@ pub(in crate::proxy) struct Caller {
     pub language: u8,
 }
 
-/// The messages from the client.
+/// The stream of request messages from the client.
 pub(in crate::proxy) struct Requests {
     stream: RecvStream,
     frames: FrameDecoder,
-    /// Bytes that have come since the last message.
+    /// The number of bytes received since the last complete message.
     received: usize,
     charge: Charge,
 }
 
-/// The messages to the client.
+/// The stream of response messages to the client.
 pub(in crate::proxy) struct Responses {
     respond: SendResponse<Bytes>,
-    /// Once the head is sent.
+    /// The response body. It is `None` until the response headers have been sent.
     stream: Option<SendStream<Bytes>>,
     peer: Arc<Peer>,
     has_ended: bool,
 }
 
-/// An end of a call with a status of gRPC other than OK. What RocketMQ has a code for travels in a response instead.
+/// A gRPC status other than OK that ends a call. Errors that have a RocketMQ code are sent in a response message
+/// instead.
 #[derive(Debug)]
 pub(in crate::proxy) enum GrpcFailure {
     Cancelled,
@@ -127,28 +128,28 @@ impl Caller {
         self.shared().sessions.get_or_create(self.id()?, self.peer.remote, self.language, self.shared().monotonic_now())
     }
 
-    /// The time until the client gives up, if it has said so.
+    /// Returns the time left until the client's deadline, if the client has set one.
     pub fn time_left(&self) -> Option<Duration> {
         self.timeout.map(|timeout| (self.started_at + timeout).saturating_sub(self.shared().monotonic_now()))
     }
 }
 
 impl Requests {
-    /// The next request of a stream, none at its end. Nothing is lost when the future is dropped.
+    /// Returns the next request of a streaming call, or `None` at the end of the stream. This method is cancel safe.
     pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, GrpcFailure> {
-        // The last one is dealt with.
+        // The previous request has been handled, so release its charge.
         if self.received == 0 {
             self.charge.clear();
         }
         self.next_frame(REQUEST_BYTES_MAX).await?.map(decode).transpose()
     }
 
-    /// The only request of a call.
+    /// Reads and decodes the request of a call that takes exactly one.
     pub async fn single<M: Message + Default>(&mut self) -> Result<M, GrpcFailure> {
         decode(self.single_frame(REQUEST_BYTES_MAX).await?)
     }
 
-    /// The same, not decoded. It stays on the account until the call ends.
+    /// Reads the call's only request without decoding it. Its bytes stay charged to the connection until the call ends.
     pub(super) async fn single_frame(&mut self, limit: usize) -> Result<Bytes, GrpcFailure> {
         let mut read = pin!(async {
             match (self.next_frame(limit).await?, self.next_frame(limit).await?) {
@@ -156,7 +157,7 @@ impl Requests {
                 _ => Err(GrpcFailure::InvalidArgument("this method takes exactly one request".to_owned())),
             }
         });
-        // Most have come with their heads, and need no timer.
+        // Most requests arrive together with their headers and need no timer.
         match read.as_mut().now_or_never() {
             Some(outcome) => outcome,
             None => Box::pin(timeout(STALL_TIMEOUT, read)).await.unwrap_or(Err(GrpcFailure::Cancelled)),
@@ -190,7 +191,7 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, GrpcFailure> {
 }
 
 impl Responses {
-    /// Sends the head, unless that is done.
+    /// Sends the response headers unless they were already sent, and returns the response stream.
     pub fn open(&mut self) -> Result<&mut SendStream<Bytes>, GrpcFailure> {
         match &mut self.stream {
             Some(stream) => Ok(stream),
@@ -198,7 +199,7 @@ impl Responses {
         }
     }
 
-    /// Sends a response when the client has room for it.
+    /// Sends a response, waiting until the client's flow-control window allows it.
     pub fn send<M: Message>(&mut self, message: &M) -> impl Future<Output = Result<(), GrpcFailure>> + use<'_, M> {
         self.charge_and_write(encode_frame(message))
     }
@@ -206,14 +207,14 @@ impl Responses {
     pub(super) async fn charge_and_write(&mut self, frame: Vec<u8>) -> Result<(), GrpcFailure> {
         let frame = match (frame.len() <= SMALL_MESSAGE_BYTES, &self.stream) {
             (true, None) => frame.into(),
-            // The number of calls does not bound what waits in streams.
+            // A stream can queue many responses, so the limit on concurrent calls does not bound them.
             (true, Some(_)) => self.peer.responses.hold_small(frame)?,
             (false, _) => self.peer.responses.hold(frame)?,
         };
         self.write(frame).await
     }
 
-    /// The same for responses that are framed and on the account.
+    /// Writes responses that are already framed and charged, waiting for the client's flow-control window as needed.
     pub async fn write(&mut self, mut frames: Bytes) -> Result<(), GrpcFailure> {
         let stream = self.open()?;
         while !frames.is_empty() {
@@ -227,14 +228,14 @@ impl Responses {
         Ok(())
     }
 
-    /// Ends when the client has cancelled the call, or its connection is lost.
+    /// Completes when the client cancels the call or its connection is lost.
     pub async fn cancelled(&mut self) {
         if let Ok(stream) = self.open() {
             drop(poll_fn(|context| stream.poll_reset(context)).await);
         }
     }
 
-    /// Sends the status, unless that is done.
+    /// Ends the call by sending its final status. Does nothing if the call has already ended.
     pub fn end(&mut self, failure: Option<&GrpcFailure>) {
         if std::mem::replace(&mut self.has_ended, true) {
             return;
@@ -247,7 +248,7 @@ impl Responses {
         {
             trailers.insert("grpc-message", reason);
         }
-        // Either fails only when there is nobody to tell.
+        // Errors are ignored: these sends fail only when the client is gone.
         match (&mut self.stream, failure) {
             (_, Some(GrpcFailure::Cancelled)) => self.respond.send_reset(h2::Reason::CANCEL),
             (Some(stream), _) => drop(stream.send_trailers(trailers)),
@@ -275,10 +276,10 @@ fn percent_encoded(text: &str) -> String {
 
 impl GrpcFailure {
     pub fn shutting_down() -> GrpcFailure {
-        GrpcFailure::Unavailable("the Proxy stops".to_owned())
+        GrpcFailure::Unavailable("the Proxy is shutting down".to_owned())
     }
 
-    /// Number, name and reason.
+    /// Returns the gRPC status code, its name and the status message.
     pub(super) fn status(&self) -> (&'static str, &'static str, &str) {
         match self {
             GrpcFailure::Cancelled => ("1", "CANCELLED", ""),

@@ -1,4 +1,4 @@
-//! gRPC's framing of messages: a byte that says "compressed", four of length, the message. Pure.
+//! gRPC message framing: a one-byte compression flag, a four-byte length, then the message. This module does no I/O.
 
 use std::time::Duration;
 
@@ -6,30 +6,30 @@ use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 
-/// Bytes before each message.
+/// The size of the prefix (compression flag and length) before each message.
 const PREFIX_BYTES: usize = 5;
 
-/// Why bytes are no message.
+/// The reason why a frame was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// No client of RocketMQ compresses its calls.
+    /// The message is compressed. No RocketMQ client compresses its calls.
     #[error("compressed calls are not supported")]
     Compressed,
-    /// Its length and the limit.
+    /// The message is too long. The fields are its length and the limit, in bytes.
     #[error("the request has {0} bytes, the limit is {1}")]
     TooLong(usize, usize),
 }
 
-/// Cuts the bytes of a stream into messages.
+/// Splits a byte stream into gRPC messages.
 #[derive(Default)]
 pub struct FrameDecoder {
-    /// The last piece, as long as it was not necessary to copy it.
+    /// The most recent chunk, kept without copying for as long as it need not be joined with another one.
     chunk: Bytes,
     buffer: BytesMut,
 }
 
 impl FrameDecoder {
-    /// Adds the next bytes.
+    /// Appends the next chunk of the stream.
     pub fn push(&mut self, chunk: Bytes) {
         if self.is_empty() {
             self.chunk = chunk;
@@ -39,16 +39,16 @@ impl FrameDecoder {
         }
     }
 
-    /// Whether no message has begun.
+    /// Returns whether no bytes are buffered.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.chunk.is_empty() && self.buffer.is_empty()
     }
 
-    /// The next message, if all of it is there.
+    /// Removes and returns the next message, if it has arrived completely.
     ///
     /// # Errors
-    /// As soon as its head shows that it is compressed or longer than `limit`.
+    /// Fails as soon as the prefix shows that the message is compressed or longer than `limit`.
     pub fn pop(&mut self, limit: usize) -> Result<Option<Bytes>, FrameError> {
         let mut bytes: &[u8] = if self.buffer.is_empty() { &self.chunk } else { &self.buffer };
         if bytes.len() < PREFIX_BYTES {
@@ -68,14 +68,14 @@ impl FrameDecoder {
     }
 }
 
-/// A message with its head.
+/// Encodes a message with its gRPC prefix.
 pub fn encode_frame(message: &impl Message) -> Vec<u8> {
     let mut out = Vec::new();
     append_frame(message, &mut out);
     out
 }
 
-/// The same behind what `out` has.
+/// Appends a message with its gRPC prefix to `out`.
 pub fn append_frame(message: &impl Message, out: &mut Vec<u8>) {
     let length = message.encoded_len();
     out.reserve(PREFIX_BYTES + length);
@@ -84,7 +84,8 @@ pub fn append_frame(message: &impl Message, out: &mut Vec<u8>) {
     message.encode_raw(out);
 }
 
-/// The contents of the fields `number` of an encoded message that are texts, bytes or messages, as far as it can be read.
+/// Iterates over the contents of the length-delimited fields (strings, bytes or messages) numbered `field_number` in an
+/// encoded protobuf message. Stops at the first malformed field.
 pub fn fields(mut message: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         loop {
@@ -99,7 +100,7 @@ pub fn fields(mut message: &[u8], field_number: u32) -> impl Iterator<Item = &[u
     })
 }
 
-/// The value of the header `grpc-timeout`.
+/// Parses the value of the `grpc-timeout` header.
 #[must_use]
 pub fn parse_timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

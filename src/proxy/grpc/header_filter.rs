@@ -1,28 +1,31 @@
-//! Stock clients send twenty headers with each call, and the Proxy reads three. To decode and keep them would be a quarter of its work,
-//! so they are taken out before `h2` sees them, and the three are read here. Pure.
+//! Removal of unused request headers. The standard clients send twenty headers with each call, and the Proxy uses
+//! three. Decoding and storing them all would be a quarter of the Proxy's work, so they are removed before `h2` sees
+//! them, and the three are extracted here. This module does no I/O.
 //!
-//! Only fields go that HPACK's table never holds, so both ends keep the same table. Whatever is unusual stays as it is, for `h2` to judge.
+//! Only fields that never enter the HPACK dynamic table are removed, so both ends keep the same table. Anything unusual
+//! is left unchanged for `h2` to validate.
 
 use super::metadata::{CallMetadata, PendingMetadata};
 
-/// Bytes of a value that is read here.
+/// The maximum length in bytes of a header value that is extracted here. Longer values go through `h2`.
 const VALUE_BYTES_MAX: usize = 128;
 
-// RFC 9113.
+// Protocol constants from RFC 9113 (HTTP/2).
 pub(super) const FRAME_HEADER_BYTES: usize = 9;
 pub(super) const HEADERS: u8 = 1;
 pub(super) const PADDED: u8 = 0x08;
 pub(super) const PRIORITY: u8 = 0x20;
 pub(super) const PRIORITY_BYTES: u8 = 5;
 
-/// What a field is to the Proxy.
+/// The action that the filter takes for one header field.
 enum FieldAction<'b> {
     Keep,
     Discard,
     Extract { name: &'b [u8], value: &'b [u8] },
 }
 
-/// Shortens the frame that `bytes` begin with, if it is one of headers and all there. Returns its bytes before and after.
+/// Filters the frame at the start of `bytes` in place, if it is a complete HEADERS frame without padding. Returns the
+/// frame's length before and after filtering.
 pub(super) fn filter_frame(bytes: &mut [u8], pending: &mut PendingMetadata) -> Option<(usize, usize)> {
     let &[high, middle, low, kind, flags, stream @ ..] = bytes.first_chunk::<FRAME_HEADER_BYTES>()?;
     if kind != HEADERS || flags & PADDED != 0 {
@@ -30,7 +33,7 @@ pub(super) fn filter_frame(bytes: &mut [u8], pending: &mut PendingMetadata) -> O
     }
     let frame = bytes.get_mut(..FRAME_HEADER_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize)?;
     let first = FRAME_HEADER_BYTES + if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES.into() };
-    // The first bit is reserved.
+    // The highest bit of the stream id is reserved.
     let mut metadata = pending.begin(u32::from_be_bytes(stream) & u32::MAX >> 1);
     let (mut read, mut kept) = (first, first);
     while let mut rest @ [_, ..] = frame.get(read..)? {
@@ -50,7 +53,7 @@ pub(super) fn filter_frame(bytes: &mut [u8], pending: &mut PendingMetadata) -> O
     Some((read, kept))
 }
 
-/// Passes one field; none when it does not end here (RFC 7541, section 6).
+/// Consumes one header field and classifies it (RFC 7541, section 6). Returns `None` if the field is incomplete.
 fn take_field<'b>(rest: &mut &'b [u8]) -> Option<FieldAction<'b>> {
     let is_indexed = match rest.first()? {
         0x80.. => return take_integer(rest, 0x7f).map(|_index| FieldAction::Keep),
@@ -67,24 +70,26 @@ fn take_field<'b>(rest: &mut &'b [u8]) -> Option<FieldAction<'b>> {
             .filter(|value| is_short_ascii(value))
             .map_or(FieldAction::Keep, |value| FieldAction::Extract { name, value }),
         (_, Some(name)) if !name.starts_with(b":") => FieldAction::Discard,
-        // In the static table: `:authority`, and the names of ordinary HTTP.
+        // These indices of the HPACK static table are `:authority` and the ordinary HTTP header names.
         (1 | 15..=61, _) => FieldAction::Discard,
         _ => FieldAction::Keep,
     })
 }
 
 fn is_short_ascii(value: &[u8]) -> bool {
-    // Without a way out of the loop, many bytes are looked at in one step.
+    // `fold` has no early exit, which lets the compiler vectorize the loop.
     value.len() <= VALUE_BYTES_MAX && value.iter().fold(true, |all, byte| all & byte.is_ascii_graphic())
 }
 
-/// Passes a text, and returns it unless it is in Huffman's code.
+/// Consumes an HPACK string literal. The outer `Option` is `None` if the literal is incomplete, and the inner one if it
+/// is Huffman-encoded.
 fn take_string<'b>(rest: &mut &'b [u8]) -> Option<Option<&'b [u8]>> {
     let (is_huffman, length) = (rest.first()? & 0x80 != 0, take_integer(rest, 0x7f)?);
     rest.split_off(..length).map(|text| (!is_huffman).then_some(text))
 }
 
-/// A number that begins in the bits `prefix` of the next byte. No frame has room for one of more than three bytes.
+/// Consumes an HPACK integer that starts in the bits of the next byte selected by the mask `prefix`. Integers longer
+/// than three bytes are rejected, because no frame is large enough to need them.
 fn take_integer(rest: &mut &[u8], prefix: u8) -> Option<usize> {
     let mut number = usize::from(rest.split_off_first()? & prefix);
     if number < prefix.into() {

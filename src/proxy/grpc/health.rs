@@ -1,4 +1,4 @@
-//! `grpc.health.v1`: the Proxy serves when it knows of a master and does not stop.
+//! The `grpc.health.v1` service. The Proxy reports SERVING if it knows at least one master and is not shutting down.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::proxy::Shared;
 use crate::proxy::api::Code;
 use crate::proxy::api::health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
 
-/// How often the status is looked at for who watches it.
+/// How often a `Watch` call rechecks the status.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn check(call: &mut Call) -> Result<Code, GrpcFailure> {

@@ -1,4 +1,4 @@
-//! The port of gRPC, and the life of one connection.
+//! The gRPC listener, and the task that serves each connection.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -24,38 +24,38 @@ use crate::proxy::Shared;
 use crate::proxy::budget::Account;
 use crate::remoting;
 
-/// How long a connection may take to begin with HTTP/2.
+/// How long a connection may take to complete the HTTP/2 handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long one that was told to go away may take to finish its calls.
+/// How long a connection may take to finish its calls after the Proxy has sent GOAWAY.
 const GOAWAY_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// Bytes that a client may send ahead, on a stream and on its connection.
+/// The HTTP/2 flow-control window in bytes, for each stream and for the whole connection.
 const WINDOW_BYTES: u32 = 1 << 20;
 
-/// Bytes of the headers of a call.
+/// The maximum size of a call's headers in bytes.
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
 
-/// What the calls of one connection share.
+/// The state shared by all calls of one connection.
 pub(in crate::proxy) struct Peer {
     pub shared: Arc<Shared>,
     pub remote: SocketAddr,
     pub local: SocketAddr,
     pub requests: Arc<Account>,
     pub responses: Arc<Account>,
-    /// Fewer than it may have streams, so that an ack always finds one.
+    /// Permits for long polls. There are fewer permits than allowed streams, so a stream is always free for an ack.
     pub long_polls: Semaphore,
-    /// In milliseconds of the steady clock.
+    /// The start of the latest call, in milliseconds of the monotonic clock.
     last_call: AtomicI64,
 }
 
 impl Peer {
-    /// When its latest call began.
+    /// Returns the monotonic time at which the connection's latest call started.
     pub fn last_call(&self) -> Duration {
         Duration::from_millis(self.last_call.load(Relaxed).unsigned_abs())
     }
 
-    /// Notes that a call begins, and returns the time.
+    /// Records the start of a call and returns the current monotonic time.
     pub(super) fn begin_call(&self) -> Duration {
         let now = self.shared.monotonic_now();
         self.last_call.store(millis(now), Relaxed);
@@ -63,7 +63,7 @@ impl Peer {
     }
 }
 
-/// Accepts until the Proxy stops.
+/// Accepts connections until the Proxy stops.
 pub(in crate::proxy) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     let mut acceptor = Acceptor::new(listener, &shared.owner, shared.transport.connection_limit());
     loop {
@@ -76,7 +76,7 @@ pub(in crate::proxy) async fn accept(shared: Arc<Shared>, listener: TcpListener)
             shared.spawn(TaskKind::Connection, async move {
                 let negotiated = tokio::select! {
                     () = task_shared.env.tasks.cancelled() => None,
-                    greeted = remoting::handshake(stream, &task_shared.tls, &task_shared.transport) => greeted,
+                    negotiated = remoting::handshake(stream, &task_shared.tls, &task_shared.transport) => negotiated,
                 };
                 if let Some(stream) = negotiated {
                     spawn_connection(&task_shared, AcceptedConnection { stream, permit });
@@ -86,7 +86,7 @@ pub(in crate::proxy) async fn accept(shared: Arc<Shared>, listener: TcpListener)
     }
 }
 
-/// Serves a connection on which HTTP/2 comes next, in a task of its own.
+/// Spawns a task to serve a connection whose next bytes are the HTTP/2 preface.
 pub(in crate::proxy) fn spawn_connection(shared: &Arc<Shared>, arrival: AcceptedConnection) {
     shared.spawn(TaskKind::Connection, serve(Arc::clone(shared), arrival));
 }
@@ -113,7 +113,7 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
     }
     shared.metrics.connections.fetch_sub(1, Relaxed);
     drop((connection, socket, permit));
-    // They may have messages to give back.
+    // Let the remaining calls finish, because they may have to release popped messages.
     while calls.next().await.is_some() {}
 }
 
@@ -123,12 +123,14 @@ type Connection = h2::server::Connection<BufferedSocket, Bytes>;
 async fn handshake(shared: &Shared, socket: BufferedSocket) -> Option<Box<Connection>> {
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(shared.options.calls_per_connection)
-        // After a stall all of them may have been given up before one was looked at; by default 20 of those end the connection.
+        // After a stall, the client may have cancelled all of its calls before the Proxy accepted any. By default, `h2`
+        // closes the connection after 20 such resets.
         .max_pending_accept_reset_streams(shared.options.calls_per_connection as usize)
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_header_list_size(HEADER_BYTES_MAX)
-        // Each call has a new id and date, which would fill the table and keep 10 KiB of an idle connection.
+        // Disable the HPACK dynamic table. Each call carries a new request id and date, which would fill the table and
+        // cost 10 KiB even on an idle connection.
         .header_table_size(0)
         .handshake(socket);
     tokio::select! {
@@ -144,24 +146,27 @@ async fn accept_calls(
     calls: &mut Calls,
 ) -> Result<(), h2::Error> {
     let options = &peer.shared.options;
-    // A group of its own, so that connections do not meet at one lock whenever they wake.
+    // Each connection has its own task group, so that connections do not contend for one lock whenever they wake.
     let tasks = peer.shared.env.tasks.child();
     let (mut shutdown, mut timer) = (pin!(tasks.cancelled()), pin!(sleep(options.connection_idle)));
     let mut pings = connection.ping_pong();
     let (mut was_used, mut is_closing) = (false, false);
     loop {
         tokio::select! {
-            // Calls first, so that all their responses go out in one write.
+            // Poll the calls first, so that all their responses go out in one write.
             biased;
             Some(()) = calls.next() => continue,
             accepted = connection.accept() => {
                 let Some((request, mut respond)) = accepted.transpose()? else { return Ok(()) };
-                let head = socket.take_metadata(respond.stream_id());
+                let metadata = socket.take_metadata(respond.stream_id());
                 was_used = true;
-                // The work of a call goes on when its client has cancelled it, which HTTP/2 does not count.
+                // A call keeps running after its client cancels it, but no longer counts against the HTTP/2 stream
+                // limit. This check bounds such calls too.
                 match calls.len() / 2 < options.calls_per_connection as usize {
-                    // The socket's budget bounds them. One that the runtime put off could stay with a thread that blocks (env/tasks/fair_task.rs).
-                    true => calls.push(Box::pin(unconstrained(methods::serve(peer, head, request, respond)))),
+                    // Calls are exempt from Tokio's cooperative budget, because the socket's budget already bounds
+                    // them. A call that the runtime deferred could get stuck on a thread that blocks (see
+                    // env/tasks/fair_task.rs).
+                    true => calls.push(Box::pin(unconstrained(methods::serve(peer, metadata, request, respond)))),
                     false => respond.send_reset(h2::Reason::REFUSED_STREAM),
                 }
                 continue;
@@ -183,7 +188,8 @@ async fn accept_calls(
     }
 }
 
-/// Whether the last ping was answered: only then another one can be sent.
+/// Sends a ping and returns `true` if the client has acknowledged the previous one. `h2` allows only one outstanding
+/// ping.
 fn try_ping(pings: &mut h2::PingPong) -> bool {
     drop(pings.poll_pong(&mut Context::from_waker(Waker::noop())));
     pings.send_ping(h2::Ping::opaque()).is_ok()

@@ -1,4 +1,5 @@
-//! The headers of a call that the Proxy reads, and how they get past `h2`, which would copy and hash each name and value. Pure.
+//! The request headers that the Proxy uses, and the queue through which they bypass `h2`, which would copy and hash
+//! each name and value. This module does no I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,17 +11,17 @@ const TIMEOUT: &[u8] = b"grpc-timeout";
 const CLIENT_ID: &[u8] = b"x-mq-client-id";
 const LANGUAGE: &[u8] = b"x-mq-language";
 
-/// Heads that wait for their calls. Further ones go through `h2`.
+/// The maximum number of streams whose extracted headers are queued. The headers of further streams go through `h2`.
 const PENDING_MAX: usize = 64;
 
-/// What the headers of one call say. Of two with one name the first counts.
+/// The header values of one call. If a header occurs twice, the first value is used.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CallMetadata {
-    /// How long the client waits.
+    /// How long the client waits for the call to complete.
     pub timeout: Option<Duration>,
-    /// Its id. Copied, or a stream would keep the buffer that it came in.
+    /// The client id. It is copied, because a long-lived stream would otherwise keep the whole receive buffer alive.
     pub client_id: Option<Box<str>>,
-    /// The number of its language.
+    /// The client's language, as a code of the remoting protocol.
     pub language: Option<u8>,
 }
 
@@ -40,7 +41,8 @@ impl CallMetadata {
     }
 }
 
-/// Those of one connection that are read, until `h2` hands out their streams. It does that in order, but not for those that it refuses.
+/// The extracted headers of one connection, queued until `h2` yields their streams. `h2` yields streams in order, but
+/// skips those that it refuses.
 #[derive(Default)]
 pub struct PendingMetadata {
     waiting: VecDeque<(u32, CallMetadata)>,
@@ -48,7 +50,7 @@ pub struct PendingMetadata {
 }
 
 impl PendingMetadata {
-    /// An empty head for a stream that is new, if there is room.
+    /// Queues empty metadata for `stream` and returns it. Returns `None` if the stream is not new or the queue is full.
     pub(super) fn begin(&mut self, stream: u32) -> Option<&mut CallMetadata> {
         let is_new = stream > self.last_stream;
         self.last_stream = self.last_stream.max(stream);
@@ -59,12 +61,12 @@ impl PendingMetadata {
         self.waiting.back_mut().map(|(_, metadata)| metadata)
     }
 
-    /// What was read for a stream; those before it are forgotten.
+    /// Removes and returns the metadata of `stream`, and discards that of earlier streams.
     pub fn take(&mut self, stream: u32) -> CallMetadata {
         let popped = std::iter::from_fn(|| self.waiting.pop_front_if(|(pending_stream, _)| *pending_stream <= stream));
         let matching = popped.last().filter(|(last, _)| *last == stream);
         if self.waiting.is_empty() {
-            // An idle connection keeps nothing.
+            // Free the allocation, so that an idle connection holds no memory for the queue.
             self.waiting = VecDeque::new();
         }
         matching.map(|(_, metadata)| metadata).unwrap_or_default()

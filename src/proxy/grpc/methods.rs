@@ -1,4 +1,4 @@
-//! From the path of a call to who serves it.
+//! Dispatch of gRPC calls to their handlers by request path.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
@@ -24,13 +24,14 @@ pub(super) const MESSAGING: &str = "apache.rocketmq.v2.MessagingService";
 pub(super) const HEALTH: &str = "grpc.health.v1.Health";
 pub(super) const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
 
-/// The same messages under the name that older tools know.
+/// The name under which older tools know the reflection service. Its messages are the same.
 const REFLECTION_ALPHA: &str = "grpc.reflection.v1alpha.ServerReflection";
 
-/// Serves a call, and says with which code.
+/// A function that serves a call and returns the RocketMQ status code of its response.
 type Handler = for<'c> fn(&'c mut Call) -> Pin<Box<dyn Future<Output = Result<Code, GrpcFailure>> + Send + 'c>>;
 
-/// A method with one request and one response, which carries an error as its status; without one it says OK.
+/// Builds the handler of a method with one request and one response. An error is sent as the response's status, and a
+/// response without a status gets OK.
 macro_rules! unary {
     ($serve:path) => {
         unary!($serve, |call| call.requests.single())
@@ -53,7 +54,7 @@ macro_rules! unary {
 }
 
 async fn respond(responses: &mut Responses, result: Result<(Code, Vec<u8>), Error>) -> Result<Code, GrpcFailure> {
-    // Every response has its status in the same field.
+    // All response types have their status in the same protobuf field, so any type can carry the error.
     let error_response =
         |error: Error| (error.code(), encode_frame(&api::HeartbeatResponse { status: Some(error.status()) }));
     let (code, frame) = result.unwrap_or_else(error_response);
@@ -81,7 +82,7 @@ const METHODS: &[(&str, &str, Handler)] = &[
     (REFLECTION_ALPHA, "ServerReflectionInfo", |call| Box::pin(reflection::serve(call))),
 ];
 
-/// Serves a call to its end. A panic ends no other.
+/// Serves a call to completion. A panic fails only this call.
 pub(super) fn serve(
     peer: &Arc<Peer>,
     metadata: CallMetadata,
@@ -108,7 +109,8 @@ pub(super) fn serve(
     }
 }
 
-/// A send may be long for the sake of its bodies only: all else takes many times its bytes once it is decoded.
+/// Reads a `SendMessage` request. Only the message bodies may make it large, because all other fields take many times
+/// their encoded size in memory once decoded.
 async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, GrpcFailure> {
     const MESSAGES_FIELD: u32 = 1;
     const BODY_FIELD: u32 = 4;
@@ -122,7 +124,7 @@ async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, G
             return Err(GrpcFailure::ResourceExhausted(reason));
         }
     }
-    // Left to itself the list would begin with room for four, which takes `malloc` much longer.
+    // By default the vector would start with a capacity of four messages, which `malloc` takes much longer to allocate.
     let mut send = api::SendMessageRequest { messages: Vec::with_capacity(1) };
     send.merge(request).map_err(|error| GrpcFailure::InvalidArgument(error.to_string()))?;
     Ok(send)

@@ -1,14 +1,23 @@
-//! gRPC over HTTP/2, and its two standard services.
+//! The gRPC server over HTTP/2, with the standard health and reflection services.
 //!
 //! ```text
-//! port: accepts, a task for each connection --> methods: its calls, in that task --> service, health, reflection
-//! wakes: which stay within it                   call: head, messages, trailers      frames: bytes <-> messages, pure
-//! authority: a header that h2 would refuse      sieve: headers that need not pass h2  head: those that are read
-//! wire: few reads and writes
+//! listener --> methods --> service, health, reflection
+//!
+//! listener         accepts connections and runs one task for each
+//! methods          dispatches a connection's calls, which run in that task
+//! call             the headers, messages and trailers of one call
+//! frames           converts between bytes and messages, without I/O
+//! authority        masks a header that h2 would reject
+//! header_filter    removes headers that h2 need not decode
+//! metadata         the headers that the Proxy uses
+//! buffered_socket  batches reads and writes
+//! wake_coalescing  handles wake-ups within the task without the runtime
 //! ```
 //!
-//! Invariants: nothing is allocated by a length that a client has only announced; what waits to be read or written is on its connection's
-//! account; a client that does not read loses its own call and holds up no other.
+//! Invariants:
+//! - No memory is allocated for a length that a client has only announced.
+//! - Data that waits to be read or written is charged to its connection's account in the memory budget.
+//! - A client that does not read its responses loses its own call and delays no other.
 
 pub mod authority;
 mod buffered_socket;

@@ -1,34 +1,38 @@
-//! `grpc.reflection`: tools such as `grpcurl` get the interfaces from the Proxy itself.
+//! The `grpc.reflection` service, from which tools such as `grpcurl` fetch the Proxy's protobuf definitions.
 
 use bytes::Bytes;
 
 use super::frames::fields;
 use super::methods::{HEALTH, MESSAGING, REFLECTION};
 use super::{Call, GrpcFailure};
-use crate::proxy::api::reflection::server_reflection_request::MessageRequest as Question;
-use crate::proxy::api::reflection::server_reflection_response::MessageResponse as Answer;
+use crate::proxy::api::reflection::server_reflection_request::MessageRequest;
+use crate::proxy::api::reflection::server_reflection_response::MessageResponse;
 use crate::proxy::api::reflection::{
     ErrorResponse, ExtensionNumberResponse, FileDescriptorResponse, ListServiceResponse, ServerReflectionRequest,
     ServerReflectionResponse, ServiceResponse,
 };
 use crate::proxy::api::{Code, DESCRIPTORS};
 
-// Numbers of fields in google/protobuf/descriptor.proto.
+// Field numbers from google/protobuf/descriptor.proto.
 const FILE: u32 = 1;
 const NAME: u32 = 1;
 const PACKAGE: u32 = 2;
 const IMPORT: u32 = 3;
-/// Messages, enums and services.
+/// The fields of a file descriptor that list its messages, enums and services.
 const DEFINITIONS: [u32; 3] = [4, 5, 6];
 
-/// gRPC's status.
+/// The gRPC status code NOT_FOUND.
 const NOT_FOUND: i32 = 5;
 
 pub(super) async fn serve(call: &mut Call) -> Result<Code, GrpcFailure> {
     call.responses.open()?;
     while let Some(request) = call.requests.next::<ServerReflectionRequest>().await? {
-        let unknown =
-            || Answer::ErrorResponse(ErrorResponse { error_code: NOT_FOUND, error_message: "not found".to_owned() });
+        let unknown = || {
+            MessageResponse::ErrorResponse(ErrorResponse {
+                error_code: NOT_FOUND,
+                error_message: "not found".to_owned(),
+            })
+        };
         let response = ServerReflectionResponse {
             valid_host: request.host.clone(),
             message_response: Some(request.message_request.as_ref().and_then(response_for).unwrap_or_else(unknown)),
@@ -39,18 +43,18 @@ pub(super) async fn serve(call: &mut Call) -> Result<Code, GrpcFailure> {
     Ok(Code::Ok)
 }
 
-fn response_for(request: &Question) -> Option<Answer> {
+fn response_for(request: &MessageRequest) -> Option<MessageResponse> {
     match request {
-        Question::ListServices(_) => {
+        MessageRequest::ListServices(_) => {
             let service = [MESSAGING, HEALTH, REFLECTION].map(|name| ServiceResponse { name: name.to_owned() }).into();
-            Some(Answer::ListServicesResponse(ListServiceResponse { service }))
+            Some(MessageResponse::ListServicesResponse(ListServiceResponse { service }))
         }
-        Question::FileByFilename(name) => file_named(name.as_bytes()).map(with_imports),
-        Question::FileContainingSymbol(symbol) => file_defining(symbol).map(with_imports),
-        Question::FileContainingExtension(_) => None,
-        Question::AllExtensionNumbersOfType(name) => {
+        MessageRequest::FileByFilename(name) => file_named(name.as_bytes()).map(with_imports),
+        MessageRequest::FileContainingSymbol(symbol) => file_defining(symbol).map(with_imports),
+        MessageRequest::FileContainingExtension(_) => None,
+        MessageRequest::AllExtensionNumbersOfType(name) => {
             let no_extensions = ExtensionNumberResponse { base_type_name: name.clone(), extension_number: Vec::new() };
-            file_defining(name).map(|_| Answer::AllExtensionNumbersResponse(no_extensions))
+            file_defining(name).map(|_| MessageResponse::AllExtensionNumbersResponse(no_extensions))
         }
     }
 }
@@ -59,7 +63,7 @@ fn file_named(name: &[u8]) -> Option<&'static [u8]> {
     fields(DESCRIPTORS, FILE).find(|file| fields(file, NAME).next() == Some(name))
 }
 
-/// The file that defines the symbol, or what it is a part of.
+/// Returns the descriptor of the file that defines `symbol`, or the top-level definition that contains it.
 fn file_defining(symbol: &str) -> Option<&'static [u8]> {
     fields(DESCRIPTORS, FILE).find(|file| {
         let relative_name =
@@ -70,10 +74,11 @@ fn file_defining(symbol: &str) -> Option<&'static [u8]> {
     })
 }
 
-/// Each of our files imports directly all that it depends on.
-fn with_imports(file: &'static [u8]) -> Answer {
+/// Builds a response with `file` and its direct imports. That is sufficient because each of the Proxy's files imports
+/// all of its dependencies directly.
+fn with_imports(file: &'static [u8]) -> MessageResponse {
     let files = std::iter::once(file).chain(fields(file, IMPORT).filter_map(file_named));
-    Answer::FileDescriptorResponse(FileDescriptorResponse {
+    MessageResponse::FileDescriptorResponse(FileDescriptorResponse {
         file_descriptor_proto: files.map(Bytes::from_static).collect(),
     })
 }

@@ -1,5 +1,6 @@
-//! A connection and its calls share a task and wake each other all the time. For a task that wakes itself the runtime wakes a second
-//! thread, which costs more than a call; so such wakes are kept from it.
+//! Coalescing of wake-ups within a connection's task. A connection and its calls share one task and wake each other
+//! constantly. When a task wakes itself, the runtime wakes a second thread, which costs more than serving a call. This
+//! module handles such wake-ups without involving the runtime.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -9,7 +10,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::task::AtomicWaker;
 
-/// Polls in a row before other tasks have their turn.
+/// The maximum number of consecutive polls before the task yields to other tasks.
 const POLLS_MAX: usize = 8;
 
 const WAITING: u8 = 0;
@@ -30,7 +31,7 @@ impl Wake for CoalescingWaker {
     }
 }
 
-/// Polls `future` again at once when it was woken while it ran.
+/// Wraps `future` so that it is polled again immediately if it was woken during a poll.
 pub(super) fn coalesce_wakes<F: Future>(mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
     let coalescer = Arc::new(CoalescingWaker::default());
     let waker = Waker::from(Arc::clone(&coalescer));

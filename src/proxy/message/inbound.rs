@@ -1,4 +1,4 @@
-//! From a producer's message to what a broker stores.
+//! Validation of a gRPC producer's message, and its conversion to the form that a broker stores.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ use crate::proxy::error::require;
 pub(in crate::proxy) struct ValidatedMessage<'a> {
     pub id: &'a str,
     pub kind: MessageType,
-    /// Messages with the same key go to the same queue.
+    /// The message group or lite topic, if any. Messages with the same key go to the same queue.
     pub order_key: Option<&'a str>,
     pub born_timestamp: Millis,
     pub sys_flag: i32,
@@ -59,7 +59,7 @@ impl<'a> ValidatedMessage<'a> {
         require!(
             length <= limit,
             MessagePropertiesTooLarge,
-            "all properties have {length} bytes, a record takes {limit}"
+            "the message properties total {length} bytes, but a record allows at most {limit}"
         );
         let compressed = if system.body_encoding() == Encoding::Gzip { sys_flag::COMPRESSED } else { 0 };
         let prepared = if kind == MessageType::Transaction { sys_flag::TRANSACTION_PREPARED } else { 0 };
@@ -88,7 +88,7 @@ pub(in crate::proxy) fn check_lite_topic(name: &str, options: &Options) -> Resul
     Ok(())
 }
 
-/// The shortest level that is longer than `delay`, else the longest.
+/// Returns the shortest delay level that is longer than `delay` milliseconds, or the longest level if there is none.
 fn delay_level_for(levels: &DelayLevels, delay: i64) -> usize {
     let levels = levels.0.iter().map(|time| millis(*time)).zip(1..);
     levels.clone().filter(|(time, _)| *time > delay).min().or(levels.max()).map_or(0, |(_, level)| level)
@@ -97,14 +97,14 @@ fn delay_level_for(levels: &DelayLevels, delay: i64) -> usize {
 const BLANK_ERROR: &str = "cannot be the char sequence of whitespace";
 const CONTROL_CHAR_ERROR: &str = "cannot contain control character";
 
-/// Control characters separate stored properties.
+/// Returns whether `text` is free of control characters, which serve as separators in stored properties.
 fn has_no_control_chars(text: &str) -> bool {
-    // Without a way out of the loop, many bytes are looked at in one step.
+    // `fold` has no early exit, which lets the compiler vectorize the loop.
     let is_printable_ascii = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
     is_printable_ascii || !text.chars().any(char::is_control)
 }
 
-/// Whether an optional text is given, but has only whitespace.
+/// Returns whether `text` is non-empty but contains only whitespace.
 fn is_blank(text: &str) -> bool {
     !text.is_empty() && text.trim().is_empty()
 }
@@ -197,7 +197,7 @@ fn check_system_properties(system: &SystemProperties, options: &Options, now: Mi
     Ok(())
 }
 
-/// Properties in the making.
+/// Builds the encoded properties of a message, and detects the message type from them.
 struct PropertiesBuilder {
     text: String,
     type_detector: TypeDetector,
@@ -222,7 +222,8 @@ fn build_properties(
         (key::UNIQ_KEY, system.message_id.as_str()),
         (key::TAGS, system.tag()),
         (key::KEYS, &system.keys.join(" ")),
-        // Producers of gRPC have no group: any producer of the topic answers for a transaction.
+        // gRPC producers have no group. The topic serves as the group, so any producer of the topic can receive a
+        // transaction check-back.
         (key::PRODUCER_GROUP, topic),
         (key::TRANSACTION_PREPARED, if is_transaction { "true" } else { "" }),
         (key::SHARDING_KEY, system.message_group()),
@@ -246,7 +247,7 @@ fn build_properties(
     }
     let system_len = builder.text.len();
     for (name, value) in &message.user_properties {
-        // Not all of the above are reserved.
+        // Some of the system properties above have names that are not reserved. A user property must not override them.
         if properties::get(&builder.text[..system_len], name).is_none() {
             builder.add(name, value);
         }

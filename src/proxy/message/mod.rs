@@ -1,10 +1,11 @@
-//! Messages between gRPC's form and the brokers'. Pure.
+//! Conversion of messages between the gRPC format and the broker format. This module does no I/O.
 //!
 //! ```text
-//! api::Message --sent: checks--> properties, flags, body --> broker --> record --delivered--> api::Message
+//! api::Message --inbound--> properties, flags, body --> broker --> record --outbound--> api::Message
 //! ```
 //!
-//! Invariant: the properties are those that Java's Proxy stores, so consumers of both protocols read what producers of both have sent.
+//! Invariant: the stored properties are the same as with the Java Proxy, so gRPC and remoting consumers can both read
+//! messages from either kind of producer.
 
 mod inbound;
 mod outbound;
@@ -15,7 +16,8 @@ pub(super) use outbound::{message_id, to_grpc_message};
 use super::api::MessageType;
 use crate::protocol::properties::key;
 
-/// Whether a property is the system's: users neither set nor see it (Java: `MessageConst.STRING_HASH_SET`).
+/// Returns whether `name` is a system property, which users can neither set nor see (Java:
+/// `MessageConst.STRING_HASH_SET`).
 #[rustfmt::skip]
 fn is_reserved(name: &str) -> bool {
     use key::*;
@@ -34,7 +36,7 @@ fn is_reserved(name: &str) -> bool {
     )
 }
 
-/// The type that properties give a message; of several the first in Java's order.
+/// Derives a message's type from its properties. If several types apply, the first in Java's order of precedence wins.
 #[derive(Default)]
 struct TypeDetector(Option<(u8, MessageType)>);
 

@@ -1,4 +1,4 @@
-//! From a broker's record to what a client gets.
+//! Conversion of a broker's record to the message that a gRPC client receives.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -13,10 +13,11 @@ use crate::protocol::record::RecordView;
 use crate::protocol::sys_flag;
 use crate::proxy::api::{DeadLetterQueue, Digest, DigestType, Encoding, Message, Resource, SystemProperties};
 
-/// A body that is longer than this when inflated is handed on as it is stored.
+/// The maximum size of a decompressed body. A larger body is delivered as stored, still compressed.
 const INFLATED_BYTES_MAX: u64 = 16 << 20;
 
-/// The message of `record`, which lies in `answer`, without a receipt, for a client in that language.
+/// Converts `record`, which must borrow from `response_body`, to a gRPC message without a receipt handle. The client's
+/// `language` determines the type of the body digest.
 pub(in crate::proxy) fn to_grpc_message(
     record: &RecordView<'_>,
     response_body: &Bytes,
@@ -54,12 +55,13 @@ pub(in crate::proxy) fn to_grpc_message(
     Message { topic: Some(topic), user_properties, system_properties: Some(system), body }
 }
 
-/// The id that the producer gave a message, or else its place.
+/// Returns the id that the producer gave the message, or else the id derived from its commit log offset.
 pub(in crate::proxy) fn message_id(record: &RecordView<'_>) -> String {
     record.property(key::UNIQ_KEY).map_or_else(|| record.message_id(), str::to_owned)
 }
 
-/// A CRC costs both ends far less, but each language writes it in its own way, and some clients drop what does not match.
+/// Computes the body digest: CRC32 for Java and Go clients, MD5 for the others. A CRC is far cheaper for both sides,
+/// but each client language formats it differently, and some clients drop messages whose digest does not match.
 fn digest(body: &[u8], language: u8) -> Digest {
     let (kind, checksum) = match language {
         language::JAVA | language::GO => (DigestType::Crc32, format!("{:X}", crc32fast::hash(body))),
@@ -88,7 +90,8 @@ fn apply_system_property(system: &mut SystemProperties, name: &str, value: &str)
     }
 }
 
-/// Remoting producers deflate long bodies with zlib, which gRPC has no word for and not all of its clients recognize.
+/// Returns the body to deliver and its encoding. Remoting producers compress long bodies with zlib. The gRPC API has no
+/// such encoding and not all of its clients detect it, so those bodies are decompressed here.
 fn decode_body(record: &RecordView<'_>, response_body: &Bytes) -> (Bytes, Encoding) {
     if record.sys_flag & sys_flag::COMPRESSED == 0 {
         return (response_body.slice_ref(record.body), Encoding::Identity);
@@ -109,7 +112,7 @@ mod tests {
     fn crc_digest_has_the_format_of_the_java_client() {
         let crc = |checksum: &str| Digest { r#type: DigestType::Crc32.into(), checksum: checksum.to_owned() };
         assert_eq!(digest(b"a", language::JAVA), crc("E8B7BE43"));
-        assert_eq!(digest(b"c", language::JAVA), crc("6B9DF6F"), "without zeros in front");
+        assert_eq!(digest(b"c", language::JAVA), crc("6B9DF6F"), "no leading zeros");
         assert_eq!(digest(b"c", language::CPP).r#type(), DigestType::Md5);
     }
 }

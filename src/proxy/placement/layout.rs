@@ -1,4 +1,5 @@
-//! The queues over which the keys of a topic are hashed. Pure.
+//! The set of queues over which a topic's ordering keys (message groups and lite topics) are hashed. This module does
+//! no I/O.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::protocol::ids::{Millis, QueueId};
 use crate::protocol::java_hash::string_hash;
 
-/// The brokers of a topic, including those that are away. The NameServers store it as JSON.
+/// The brokers and queue counts of a topic, including brokers that are temporarily absent. The NameServers store it as
+/// JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct QueueLayout {
     /// Of two layouts, the one with the higher version is the newer.
     pub version: i64,
-    /// By name, which is the order of Java's Proxy.
+    /// The brokers, sorted by name as in the Java Proxy.
     pub brokers: BTreeMap<String, BrokerEntry>,
 }
 
@@ -21,20 +23,22 @@ pub(super) struct QueueLayout {
 #[serde(rename_all = "camelCase")]
 pub(super) struct BrokerEntry {
     queues: u16,
-    /// When a Proxy first found it without a writable master, in milliseconds of the wall clock.
+    /// When a Proxy first found this broker without a writable master, in wall-clock milliseconds. `None` while the
+    /// broker is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     away_since: Option<i64>,
 }
 
 impl QueueLayout {
-    /// Whether the brokers that are not away are exactly these, given by name and in order, with their writable queues.
+    /// Returns whether the layout's present brokers are exactly those in `writable`, which yields broker names in
+    /// sorted order with their numbers of writable queues.
     pub fn matches<'a>(&'a self, writable: impl Iterator<Item = (&'a str, u16)>) -> bool {
         let present = self.brokers.iter().filter(|(_, entry)| entry.away_since.is_none());
         present.map(|(name, entry)| (name.as_str(), entry.queues)).eq(writable)
     }
 
-    /// The layout when only these brokers are writable. Any other keeps its queues until it has been away for
-    /// `timeout` milliseconds.
+    /// Returns the new layout, given that only the brokers in `writable` accept writes. Any other broker keeps its
+    /// queues until it has been absent for `timeout` milliseconds.
     pub fn updated<'a>(
         &self,
         writable: impl Iterator<Item = (&'a str, u16)>,
@@ -52,7 +56,7 @@ impl QueueLayout {
         self.next_version(brokers, now)
     }
 
-    /// The layout without these brokers.
+    /// Returns the layout without the named brokers.
     pub fn without(&self, names: &[String], now: Millis) -> QueueLayout {
         let mut brokers = self.brokers.clone();
         brokers.retain(|name, _| !names.contains(name));
@@ -63,7 +67,8 @@ impl QueueLayout {
         self.brokers.iter().filter(|(_, entry)| entry.away_since.is_some()).map(|(name, _)| name.as_str())
     }
 
-    /// The broker and queue of a key: those that Java's Proxy takes, so that both can serve one topic.
+    /// Returns the broker and queue for `key`. The Java Proxy makes the same choice, so both kinds of Proxy can serve
+    /// one topic.
     pub fn queue_of(&self, key: &str) -> Option<(&str, QueueId)> {
         let total = self.brokers.values().map(|entry| usize::from(entry.queues)).sum();
         let queues = self.brokers.iter().flat_map(|(name, entry)| (0..entry.queues).map(move |id| (name, id)));

@@ -1,13 +1,13 @@
-//! The queue of a message group or a lite topic, which a hash of its name chooses among the topic's queues.
+//! Queue selection for message groups and lite topics. A hash of the name (the key) selects one of the topic's queues.
 //!
 //! ```text
 //! route: the brokers that are writable now --+
-//!                                            +--> layout --hash--> a queue, or a refusal while its broker is away
+//!                                            +--> layout --hash--> a queue, or an error while its broker is absent
 //! the previous layout <--> NameServers' KV --+
 //! ```
 //!
-//! Invariant: while a broker is away for less than `topics.broker_absence_timeout`, no key changes its queue. A route
-//! does not name such a broker, so the layout is stored at the NameServers, where every other Proxy finds it.
+//! Invariant: no key changes its queue while a broker is absent for less than `topics.broker_absence_timeout`. Routes
+//! omit an absent broker, so the layout is stored at the NameServers, where every other Proxy can read it.
 
 mod layout;
 
@@ -28,27 +28,29 @@ use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest, QUE
 use crate::protocol::ids::{QueueId, millis};
 use layout::QueueLayout;
 
-/// How long a send waits for the stored layout when the Proxy has one to go on with.
+/// How long a send waits for the layout from the NameServers when the Proxy has a cached one to fall back on.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long such a send then waits to learn whether a missing broker has deleted the topic. Together with
-/// [`REFRESH_TIMEOUT`] it stays below the second for which the cache waits.
+/// How long a send with a cached layout waits to learn whether a missing broker has deleted the topic. Together with
+/// [`REFRESH_TIMEOUT`], this stays below the cache's one-second refresh timeout.
 const DELETION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A refused send renews a route of this age, so that sends go on soon after their broker is back.
+/// A send that is rejected because its broker is absent refreshes the route if it is this old, so that sends resume
+/// soon after the broker returns.
 const ROUTE_MAX_AGE_WHILE_ABSENT: Duration = Duration::from_millis(200);
 
-/// Topics that are watched while one of their brokers is away. Further ones are updated by their sends only.
+/// The maximum number of topics that are updated in the background while one of their brokers is absent. Further topics
+/// are updated only by sends.
 const WATCHED_TOPICS_MAX: usize = 20_000;
 
-/// The layouts of the topics that this Proxy has sent to by key.
+/// The queue layouts of the topics to which this Proxy has sent messages with an ordering key.
 #[derive(Default)]
 pub(super) struct Placements {
     layouts: Cache<Arc<QueueLayout>>,
     watched: Mutex<HashSet<String>>,
 }
 
-/// The queue of `key`; none if the topic has no writable queue at all.
+/// Returns the master and queue for `key`, or `None` if the topic has no writable queue at all.
 pub(super) async fn queue_of<'r>(
     shared: &Arc<Shared>,
     topic: &str,
@@ -68,14 +70,14 @@ pub(super) async fn queue_of<'r>(
     }
     let _for_the_next_attempt = shared.routes.topic_with_max_age(topic, ROUTE_MAX_AGE_WHILE_ABSENT).await;
     let reason = format!(
-        "{key:?} of {topic} belongs to the broker {broker}, which has no writable master, and another queue would break \
-         its order: try again later; it moves after topics.broker_absence_timeout"
+        "{key:?} of {topic} belongs to the broker {broker}, which has no writable master, and another queue would \
+         break its order: try again later; it moves after topics.broker_absence_timeout"
     );
     Err(Error::Refused(Code::InternalServerError, reason))
 }
 
-/// Updates the layouts in which a broker is away, until the Proxy stops. If only sends did, a broker could return
-/// unnoticed, and its next absence would count from the beginning of this one.
+/// Periodically updates the layouts that have an absent broker, until the Proxy stops. If only sends updated them, a
+/// broker could return unnoticed, and its next absence would be timed from the start of the previous one.
 pub(super) async fn watch(shared: Arc<Shared>) {
     let pause = (shared.options.broker_absence / 4).clamp(Duration::from_millis(250), CACHE_MAX_AGE);
     while timeout(pause, shared.env.tasks.cancelled()).await.is_err() {
@@ -106,7 +108,8 @@ async fn update_watched(shared: &Arc<Shared>) {
     }
 }
 
-/// Those of the `missing` brokers that are running and no longer have the topic. They hold nothing to wait for.
+/// Returns those of the `missing` brokers that are running but no longer have the topic. There is no reason to wait for
+/// them to return.
 async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master], missing: &[&str]) -> Vec<String> {
     let mut deleted = Vec::new();
     for master in masters {
@@ -121,8 +124,9 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
     deleted
 }
 
-/// The same for the brokers that this Proxy is about to count as away. The layout may be that of a deleted topic of the
-/// same name: keys that were placed by it would move, and lose their order, when [`watch`] corrects it.
+/// Returns the brokers that this Proxy is about to mark as absent but that no longer have the topic. The layout may
+/// belong to a deleted topic of the same name. Keys placed by such a layout would move, and lose their ordering, when
+/// [`watch`] corrects it.
 async fn newly_deleted(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
     let cached = shared.placements.layouts.peek(topic);
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };
@@ -156,7 +160,7 @@ async fn cached_layout(
     shared.placements.layouts.get(topic, shared.monotonic_now(), max_age, || Box::pin(load())).await
 }
 
-/// Applies the route to the newest layout there is, and stores the result if the NameServers have another.
+/// Applies the route to the newest known layout, and stores the result at the NameServers if it differs from theirs.
 async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, deleted: &[String]) -> Arc<QueueLayout> {
     let Placements { layouts, watched } = &shared.placements;
     let absence = millis(shared.options.broker_absence);
@@ -173,9 +177,9 @@ async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, deleted
     let newest = stored.as_ref().filter(|stored| stored.version >= cached.version).unwrap_or(&cached);
     let mut layout = newest.without(&deleted, now).updated(writable_brokers(route), now, absence);
     match &stored {
-        // What was decided without the stored layout must not replace it later.
+        // Keep the version, so that a layout computed without the stored one does not replace it later.
         None => layout.version = cached.version,
-        // A topic that has always had one broker needs no entry.
+        // Nothing is stored if the layout is unchanged, or if the topic has only ever had one broker.
         Some(stored) if *stored == layout || stored.brokers.is_empty() && layout.brokers.len() <= 1 => {}
         Some(_) => {
             let is_change = layout != *cached;
@@ -211,7 +215,8 @@ fn log_changes(topic: &str, before: &QueueLayout, after: &QueueLayout) {
     }
 }
 
-/// The stored layout, which is empty if there is none or it is unreadable. None if no NameServer answers.
+/// Fetches the layout from the NameServers. Returns an empty layout if none is stored or it cannot be parsed, and
+/// `None` if no NameServer responds.
 async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
     let header = KvRequest { namespace: QUEUE_LAYOUTS, key: topic };
     let response = shared.routes.request_any(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
@@ -223,7 +228,8 @@ async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
     Some(serde_json::from_str(text).unwrap_or_default())
 }
 
-/// A failure is logged only for a change, as every later update tries again.
+/// Stores the layout at all NameServers. A failure is logged only if the layout has changed, because every later update
+/// retries.
 async fn store_layout(shared: Arc<Shared>, topic: String, layout: QueueLayout, is_change: bool) {
     let value = serde_json::json!(layout).to_string();
     let header = PutKvRequest { namespace: QUEUE_LAYOUTS, key: &topic, value: &value };
@@ -236,8 +242,8 @@ async fn store_layout(shared: Arc<Shared>, topic: String, layout: QueueLayout, i
         tracing::warn!(
             topic,
             %error,
-            "a NameServer has not stored the topic's brokers: a Proxy that starts while one is away may move its \
-             message groups"
+            "cannot store the topic's queue layout at a NameServer; a Proxy that starts while a broker is absent \
+             may move that broker's message groups to other queues"
         );
     }
 }

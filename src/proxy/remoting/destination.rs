@@ -1,4 +1,5 @@
-//! Whose request is it. A client that takes the Proxy for each of its brokers says so in different places, or not at all. Pure.
+//! Routing of remoting requests to brokers. A client uses the Proxy's address for all of its brokers, and names the
+//! intended broker in a field that depends on the request, or not at all. This module does no I/O.
 
 use std::time::Duration;
 
@@ -9,10 +10,10 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::{json, sys_flag};
 
-/// No answer is awaited for longer, whatever a poll asks for.
+/// The upper limit on the wait time of a long poll, whatever the request specifies.
 const POLL_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// Who answers a request.
+/// The server or servers that handle a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Destination {
     /// The broker of this name.
@@ -21,19 +22,19 @@ pub(super) enum Destination {
     OnlyBrokerOf(String),
     /// Any broker of this topic.
     AnyBrokerOf(String),
-    /// The client asks the same once for each broker of this topic.
+    /// The next broker of this topic. The client repeats the same request once for each broker.
     EachBrokerOf(String),
     /// Any broker that knows the consumers of this group.
     BrokerOfGroup(String),
-    /// All brokers of the client.
+    /// All brokers that the client uses.
     Heartbeat,
     /// All brokers that know the client.
     Unregister,
-    /// A NameServer, with the Proxy's address for those of brokers.
+    /// A NameServer. The broker addresses in its response are replaced with the Proxy's address.
     Route,
 }
 
-/// The fields of all bodies that say where they belong.
+/// The fields that identify the destination, across all types of request body.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct RoutingFields {
@@ -43,7 +44,7 @@ struct RoutingFields {
     subscription_data: Option<Box<RoutingFields>>,
 }
 
-/// Finds the destination, or the answer that says why there is none.
+/// Returns the destination of a request, or the error response to send if it has none.
 pub(super) fn resolve(command: &Command) -> Result<Destination, Box<Command>> {
     use request::*;
     let field = |name| command.ext.get(name).filter(|value| !value.is_empty()).map(str::to_owned);
@@ -83,13 +84,13 @@ pub(super) fn resolve(command: &Command) -> Result<Destination, Box<Command>> {
     found.ok_or_else(|| Box::new(broker_not_named()))
 }
 
-/// The answer to a request that could be for several brokers.
+/// Returns the error response for a request that does not say which of several brokers it is for.
 pub(super) fn broker_not_named() -> Command {
     let remark = "the request does not name its broker (field bname); Java's client does from 4.9.5 and 5.1.0 on";
     error_response(response::VERSION_NOT_SUPPORTED, remark)
 }
 
-/// How long a broker may hold a long poll; none for other requests.
+/// Returns how long a broker may hold a long poll, or `None` for other requests.
 pub(super) fn poll_time(command: &Command) -> Option<Duration> {
     let field = match command.code {
         request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => "suspendTimeoutMillis",
@@ -99,11 +100,12 @@ pub(super) fn poll_time(command: &Command) -> Option<Duration> {
     Some(Duration::from_millis(command.ext.get(field)?.parse().ok()?).min(POLL_TIME_MAX))
 }
 
-/// The same pull or pop, which a broker answers at once; none for other requests.
+/// Returns a copy of a pull or pop request to which the broker responds immediately, or `None` for other requests.
 pub(super) fn without_waiting(command: &Command) -> Option<Command> {
     if command.code == request::POP_MESSAGE {
         let mut immediate = command.clone();
-        // With its time of birth, a pop that may not wait would count as too late after half a second.
+        // Clear `bornTime` too. Otherwise the broker would treat a pop with no poll time as expired after half a
+        // second.
         ["pollTime", "bornTime"].iter().for_each(|name| immediate.ext.set_number(name, 0));
         return Some(immediate);
     }
@@ -120,7 +122,8 @@ mod tests {
     #[test]
     fn producer_and_consumer_requests_are_forwarded() {
         use crate::protocol::requests::{Port, Requirement};
-        // Of tools, and of lite consumers, which only gRPC has.
+        // These requests are not forwarded. They come from admin tools or from lite consumers, which exist only in
+        // gRPC.
         let others = [request::RESUME_CHECK_HALF_MESSAGE, request::POP_LITE_MESSAGE, request::LITE_SUBSCRIPTION_CTL];
         for code in 0..=300_000 {
             let needs = Port::Broker.policy(code).map(|terms| terms.needs);

@@ -1,4 +1,4 @@
-//! One client's connection to the master of one broker name, in both directions.
+//! A link: one remoting client's connection to the master of one broker name. It forwards requests in both directions.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,25 +13,26 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::remoting::{CallError, CloseReason, Connection, PushError, ReplySlot, Request, Service};
 
-/// Longer than clients wait, so that their own time limit decides.
+/// The response timeout. It is longer than the clients' timeouts, so that theirs take effect first.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Requests of a link that are at the broker at a time, long polls aside; further ones wait.
+/// The maximum number of a link's requests in flight at the broker, not counting long polls. Further requests wait.
 const CALLS_MAX: u32 = 256;
 
-/// So many answers can wait for a client, also with a message of 4 MiB each.
+/// Backpressure applies to a client's polls when it has more requests in flight than this. This many responses can be
+/// queued for a client even if each carries a 4 MiB message.
 const BACKPRESSURE_THRESHOLD: usize = 8;
 
-/// A slow broker keeps the client's pulls from other brokers waiting for so long at most.
+/// The longest time for which a slow broker can delay the client's pulls from other brokers.
 const READ_PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// A request on its way to a broker.
+/// A client request that is waiting to be forwarded to a broker.
 pub(super) struct ForwardRequest {
     pub(super) command: Command,
     pub(super) reply: ReplySlot,
 }
 
-/// The task of a link.
+/// The state of the task that serves one link.
 pub(super) struct Link {
     relay: Arc<Relay>,
     broker: String,
@@ -42,7 +43,7 @@ pub(super) struct Link {
 struct BrokerConnection {
     address: Arc<str>,
     connection: Connection,
-    /// The last that was sent over it.
+    /// The last heartbeat sent over this connection.
     heartbeat: Option<Arc<Heartbeat>>,
 }
 
@@ -52,15 +53,16 @@ impl Link {
         Link { relay: Arc::clone(relay), broker: broker.to_owned(), open: None, calls }
     }
 
-    /// Runs until the client has gone and its last requests are answered, or while there is no connection, until nothing waits.
+    /// Forwards requests until the client has disconnected and its last requests have completed. The task also ends
+    /// when it has neither a broker connection nor queued requests.
     pub(super) async fn run(mut self, mut jobs: Receiver<Box<ForwardRequest>>) {
         while let Some(job) = jobs.recv().await {
             match self.connection().await {
-                // It was sent just now, or the same a moment ago.
+                // `connection` has just sent this heartbeat, or an identical one was sent a moment ago.
                 Ok(_) if job.command.code == request::HEART_BEAT => job.reply.respond(Command::default()),
                 Ok(connection) => self.forward(connection, *job).await,
                 Err(error_response) => {
-                    // Or each of those that wait would wait for an attempt of its own.
+                    // Fail all queued requests too. Otherwise each would wait for a connection attempt of its own.
                     let waiting = (0..jobs.len()).map_while(|_| jobs.try_recv().ok());
                     waiting.chain([job]).for_each(|job| job.reply.respond(error_response.clone()));
                 }
@@ -75,7 +77,8 @@ impl Link {
         }
     }
 
-    /// The connection to today's master, which has had the client's latest heartbeat.
+    /// Returns a connection to the current master, after making sure that the client's latest heartbeat was sent over
+    /// it.
     async fn connection(&mut self) -> Result<Connection, Command> {
         let master = self.relay.shared.routes.master(&self.broker).await;
         let address = master.map_err(|error| error_response(response::SYSTEM_ERROR, error))?.address;
@@ -103,7 +106,8 @@ impl Link {
         Ok(open.connection.clone())
     }
 
-    /// What wants no answer becomes a call too, so that it counts until the broker has it.
+    /// Forwards one request. A one-way request is also sent as a call, so that it counts against the limits until the
+    /// broker has received it.
     async fn forward(&self, connection: Connection, ForwardRequest { command, mut reply }: ForwardRequest) {
         let poll_time = destination::poll_time(&command);
         let permit = match poll_time {
@@ -122,8 +126,9 @@ impl Link {
     }
 }
 
-/// A consumer with a backlog asks for all its queues at once, and the answers together may be more than can wait for it. So a pull or pop fetches what is there
-/// when the client has room, and only if that is nothing it is held at the broker.
+/// Forwards a long poll with backpressure. A consumer with a backlog polls all of its queues at once, and the combined
+/// responses may exceed what can be buffered for it. So a pull or pop first waits until the client has buffer space,
+/// and then fetches without waiting. It becomes a long poll at the broker only if that finds nothing.
 async fn poll(
     broker: &Connection,
     command: Command,
@@ -153,7 +158,7 @@ async fn poll(
     broker.call(command, RESPONSE_TIMEOUT + poll_time).await
 }
 
-/// With either code a producer tries another broker.
+/// Converts a failed call to SYSTEM_BUSY or SYSTEM_ERROR. Both codes make a producer try another broker.
 fn failure_response(relay: &Relay, error: &CallError) -> Command {
     if matches!(error, CallError::TooManyCalls { .. } | CallError::Push(PushError::Full { .. })) {
         return error_response(response::SYSTEM_BUSY, error);
@@ -161,17 +166,17 @@ fn failure_response(relay: &Relay, error: &CallError) -> Command {
     if !relay.client.is_closed() {
         relay.shared.routes.refresh_sooner();
     }
-    error_response(response::SYSTEM_ERROR, format_args!("the Proxy got no answer from the broker: {error}"))
+    error_response(response::SYSTEM_ERROR, format_args!("the Proxy got no response from the broker: {error}"))
 }
 
-/// Passes on to the client what a broker tells or asks it.
+/// Forwards a broker's requests and notifications to the client.
 struct BrokerToClient(Arc<Relay>);
 
 impl Service for BrokerToClient {
     fn request(&self, Request { command, reply, .. }: Request) {
         let client = self.0.client.clone();
         if command.is_oneway() {
-            // A client that does not read would have missed it without a Proxy too.
+            // A failure is ignored: a client that does not read would miss the notification without a Proxy too.
             let _missed = client.push(command);
             return;
         }

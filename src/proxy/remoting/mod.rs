@@ -1,19 +1,21 @@
-//! Clients of the remoting protocol through one address: the Proxy is their NameServer and all their brokers.
+//! The Proxy for remoting clients. Its single address acts as their NameServer and as all of their brokers.
 //!
 //! ```text
 //!  remotingListenPort -> PROXY header, TLS -> "PRI " -> gRPC
 //!                                   |
 //!                                 frames -> relay (one for each client) -> link (one for each of its brokers) <==> broker
-//!                                             '- destination (pure): whose request is it
+//!                                             '- destination: selects the broker for a request
 //! ```
 //!
-//! Each client has a connection of its own to each broker that it uses. So brokers know it as if it had come directly: rebalancing, checks of
-//! transactions, replies and `mqadmin consumerConnection` need nothing of the Proxy, and Proxies nothing of each other.
+//! Each client has a dedicated connection to each broker that it uses, so brokers see it as if it had connected
+//! directly. Rebalancing, transaction check-backs, replies and `mqadmin consumerConnection` therefore need no support
+//! from the Proxy, and Proxies need no coordination.
 //!
 //! Invariants:
-//! - Requests that name a broker, pulls aside, reach it in the order in which they came, after the client's latest heartbeat, also when the client has gone meanwhile.
-//! - A broker that is slow or away holds up only what is for it.
-//! - Nothing that changes topics, groups or configuration passes.
+//! - Except for pulls, requests that name a broker reach it in arrival order and after the client's latest heartbeat,
+//!   even if the client has disconnected in the meantime.
+//! - A slow or unavailable broker delays only the requests that are meant for it.
+//! - Requests that change topics, groups or configuration are never forwarded.
 
 mod destination;
 mod link;
@@ -33,10 +35,10 @@ use crate::protocol::requests;
 use crate::remoting::{Client, Connection, ConnectionId, Greeter, Request, Service, handshake};
 use relay::Relay;
 
-/// How HTTP/2 begins. As the length of a frame it would be more than a GiB.
+/// The first bytes of the HTTP/2 preface. They cannot start a remoting frame, whose length would then exceed 1 GiB.
 const HTTP2_PREFACE_START: &[u8] = b"PRI ";
 
-/// Opens the port.
+/// Opens the Proxy's remoting port.
 pub(super) fn open(shared: &Arc<Shared>, outgoing: Client, dispatch: &Dispatch) -> Result<OpenPort, dispatch::Error> {
     let address = SocketAddr::new(shared.options.bind, shared.options.remoting_port);
     let port = Arc::new(RemotingService { shared: Arc::clone(shared), outgoing, relays: Mutex::default() });
@@ -46,7 +48,7 @@ pub(super) fn open(shared: &Arc<Shared>, outgoing: Client, dispatch: &Dispatch) 
 
 struct RemotingService {
     shared: Arc<Shared>,
-    /// Sweeps and drains the connections of all links.
+    /// The remoting client that opens the connections of all links, expires their timed-out calls and drains them.
     outgoing: Client,
     relays: Mutex<HashMap<ConnectionId, Arc<Relay>>>,
 }
@@ -87,7 +89,7 @@ impl Greeter for RemotingService {
     }
 }
 
-/// An answer of the Proxy itself that says no.
+/// Builds an error response that comes from the Proxy itself.
 fn error_response(code: i32, remark: impl fmt::Display) -> Command {
     Command { code, remark: Some(remark.to_string()), ..Command::default() }
 }

@@ -1,4 +1,5 @@
-//! What the Proxy has for one client: its links and its latest heartbeat. All of it ends with the client's connection.
+//! The Proxy's state for one remoting client: its links to brokers and its latest heartbeat. The state is dropped when
+//! the client disconnects.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::identity;
@@ -23,33 +24,35 @@ use crate::protocol::{json, topic_name};
 use crate::proxy::{Error, Shared, locked};
 use crate::remoting::{Client, Connection, ReplySlot};
 
-/// Broker names that one client may use at a time.
+/// The maximum number of broker names that one client may use at a time.
 const LINKS_MAX: usize = 1024;
 
-/// Requests of one client that wait for one broker.
+/// The maximum number of requests that one client may have queued for one broker.
 const JOBS_MAX: usize = 8192;
 
-/// Queries by key of one client that have not been to all brokers yet.
+/// The maximum number of a client's queries by key that are tracked until they have gone to every broker.
 const QUERIES_MAX: usize = 256;
 
-/// The longest heartbeat that is kept.
+/// The maximum size of a heartbeat body in bytes.
 const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
 
-/// A client sends each heartbeat once for every broker that it knows. Equal ones within this time count as one.
+/// Identical heartbeats within this window count as one. A client sends each heartbeat once for every broker that it
+/// knows.
 const HEARTBEAT_DEDUP_WINDOW: Duration = Duration::from_secs(1);
 
-/// What goes to all brokers is answered after this time at the latest, so that a silent one does not make it fail.
+/// The longest wait for responses to a request sent to all brokers, so that one unresponsive broker does not make it
+/// fail.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a client has said of itself.
+/// A client's heartbeat, kept so that it can be replayed to brokers.
 pub(super) struct Heartbeat {
     pub(super) command: Command,
     data: HeartbeatData,
-    /// Monotonic.
+    /// The arrival time on the monotonic clock.
     received_at: Duration,
 }
 
-/// One client.
+/// Forwards the requests of one client.
 pub(super) struct Relay {
     pub(super) shared: Arc<Shared>,
     pub(super) outgoing: Client,
@@ -60,15 +63,15 @@ pub(super) struct Relay {
 #[derive(Default)]
 struct State {
     links: HashMap<String, Sender<Box<ForwardRequest>>>,
-    /// Brokers in the routes that it was given since its last heartbeat.
+    /// The brokers in the routes that the client has received since its last heartbeat.
     routed_brokers: HashSet<String>,
     heartbeat: Option<Arc<Heartbeat>>,
-    /// By the hash of topic and key: how many brokers were asked.
+    /// For each query by key, the number of brokers queried so far. The map key is a hash of the topic and message key.
     queries: HashMap<u64, usize>,
     is_closed: bool,
 }
 
-/// An answer either way; one that is an error ends the work early.
+/// Both variants hold a response for the client. `Err` lets a handler return an error response early with `?`.
 type ResponseResult = Result<Command, Command>;
 
 impl Relay {
@@ -76,7 +79,7 @@ impl Relay {
         Arc::new(Relay { shared: Arc::clone(shared), outgoing: outgoing.clone(), client, state: Mutex::default() })
     }
 
-    /// Takes a request of the client.
+    /// Routes a client request and forwards it to its destination.
     pub(super) fn handle_request(self: Arc<Self>, command: Command, reply: ReplySlot) {
         match destination::resolve(&command) {
             Ok(Destination::Broker(broker)) => self.forward(&broker, ForwardRequest { command, reply }),
@@ -87,7 +90,7 @@ impl Relay {
         }
     }
 
-    /// The client has gone: its links finish what they have, and end.
+    /// Handles the client's disconnection. Its links complete their queued requests and then end.
     pub(super) fn close(&self) {
         *self.state() = State { is_closed: true, ..State::default() };
     }
@@ -96,7 +99,8 @@ impl Relay {
         self.state().heartbeat.clone()
     }
 
-    /// No job is passed to the link between the question and its end.
+    /// Removes the link to `broker` if `is_idle` returns true. The lock is held throughout, so no request can be queued
+    /// between the check and the removal.
     pub(super) fn forget_link_if(&self, broker: &str, is_idle: impl FnOnce() -> bool) {
         let mut state = self.state();
         if is_idle() {
@@ -108,7 +112,8 @@ impl Relay {
         self.shared.spawn(TaskKind::Connection, task);
     }
 
-    /// Runs a task here until it first waits, so that requests are passed on in order. Spawned tasks begin in any order.
+    /// Polls `task` once before spawning it, so that requests are forwarded in order. Spawned tasks may start in any
+    /// order.
     pub(super) fn spawn_in_order(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut task = Box::pin(task);
         if task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
@@ -133,14 +138,17 @@ impl Relay {
             return busy(job, format!("this client uses {LINKS_MAX} brokers already"));
         };
         if let Err(full) = link.try_send(Box::new(job)) {
-            busy(*full.into_inner(), format!("{JOBS_MAX} requests of this client wait for {broker} already"));
+            busy(
+                *full.into_inner(),
+                format!("this client already has {JOBS_MAX} requests waiting for broker {broker}"),
+            );
         }
         if state.is_closed {
             state.links.clear();
         }
     }
 
-    /// Passes the request on now; the answer comes later.
+    /// Forwards the request immediately, and returns a receiver for the response.
     fn request_broker(self: &Arc<Self>, broker: &str, command: Command) -> oneshot::Receiver<Command> {
         let (reply, response) = ReplySlot::local(&command);
         self.forward(broker, ForwardRequest { command, reply });
@@ -172,7 +180,8 @@ impl Relay {
         }
     }
 
-    /// Asks one after the other; what the last one says is the answer in any case.
+    /// Tries the brokers in order until one succeeds. The last broker's response goes to the client even if it is an
+    /// error.
     async fn first_success(self: &Arc<Self>, brokers: &[String], job: ForwardRequest) {
         let Some((last, others)) = brokers.split_last() else {
             return job.reply.respond(error_response(response::SYSTEM_ERROR, "no broker has a topic of this request"));
@@ -187,7 +196,7 @@ impl Relay {
         self.forward(last, job);
     }
 
-    /// Sorted by name.
+    /// Returns the names of the brokers that have `topic`, sorted.
     async fn brokers_of(&self, topic: &str) -> Result<Vec<String>, Command> {
         let route = self.shared.routes.topic(topic).await.map_err(|error| match error {
             Error::NoRoute(_) => error_response(response::TOPIC_NOT_EXIST, error),
@@ -198,7 +207,8 @@ impl Relay {
         Ok(brokers)
     }
 
-    /// Those of the topics that the client reads for the group, or, if it is no member, of the group's retries.
+    /// Returns the brokers of the topics that the client consumes in `group`. If the client is not a member, returns
+    /// the brokers of the group's retry topic.
     async fn brokers_of_group(&self, group: &str) -> Vec<String> {
         let mut topics = vec![topic_name::retry_topic(group)];
         if let Some(heartbeat) = self.heartbeat()
@@ -206,7 +216,7 @@ impl Relay {
         {
             topics = consumer.subscription_data_set.iter().map(|subscription| subscription.topic.clone()).collect();
         }
-        // A broker that has just the retries may not know a new member yet, so it comes last.
+        // Sort the retry topic last, because a broker that has only that topic may not know a new member yet.
         topics.sort_by(|one, other| other.cmp(one));
         let mut brokers = Vec::new();
         for topic in topics {
@@ -217,7 +227,7 @@ impl Relay {
         brokers
     }
 
-    /// Equal queries go to the brokers in turn.
+    /// Selects the broker for a query by key. Repetitions of the same query go to each broker in turn.
     fn next_broker_for_query(&self, brokers: Vec<String>, query: &Command) -> Option<String> {
         let queries = &mut self.state().queries;
         let key = queries.hasher().hash_one((query.ext.get("topic"), query.ext.get("key")));
@@ -231,7 +241,8 @@ impl Relay {
         brokers.into_iter().nth(queried)
     }
 
-    /// Not from the cache: clients keep routes themselves, and ask when they need a new one.
+    /// Fetches a route and replaces its broker addresses with the Proxy's. This bypasses the cache, because clients
+    /// cache routes themselves and query only when they need a fresh one.
     async fn route(&self, command: Command) -> ResponseResult {
         let response = self
             .shared
@@ -252,7 +263,9 @@ impl Relay {
         Ok(Command { body: Bytes::from(json::to_java(&route)).into(), ..Command::default() })
     }
 
-    /// The answer offers no short heartbeats, so each is whole and can be said again to a broker that comes later.
+    /// Stores a heartbeat and forwards it to the client's brokers. The response does not advertise support for
+    /// abbreviated (version 2) heartbeats, so every heartbeat is complete and can be replayed to a broker that is
+    /// connected later.
     async fn handle_heartbeat(self: &Arc<Self>, command: Command) -> ResponseResult {
         let (body, received_at) = (command.body.to_bytes(), self.shared.monotonic_now());
         if body.len() > HEARTBEAT_BYTES_MAX {
@@ -271,7 +284,7 @@ impl Relay {
         } else if brokers.is_empty() {
             return Ok(Command::default());
         }
-        // It may have asked for its routes over another connection.
+        // Add the brokers of the client's groups, because it may have fetched its routes over another connection.
         for group in groups {
             brokers.extend(self.brokers_of_group(&group).await);
         }
@@ -279,7 +292,7 @@ impl Relay {
     }
 
     async fn unregister(self: &Arc<Self>, command: &Command) -> Command {
-        // Or a new link would enter the group again.
+        // Remove the group from the stored heartbeat. Otherwise a new link would rejoin the group by replaying it.
         if let Some(last) = &mut self.state().heartbeat {
             let mut data = last.data.clone();
             data.producer_data_set.retain(|data| Some(&*data.group_name) != command.ext.get("producerGroup"));
@@ -290,7 +303,8 @@ impl Relay {
         self.broadcast(HashSet::new(), command).await
     }
 
-    /// To these brokers and to those with a link. One that misses it has lost its connection, and with it what it knew of the client.
+    /// Sends `command` to `brokers` and to every broker with a link. Failures are ignored: a broker that misses the
+    /// request has lost its connection, and with it the client's registration.
     async fn broadcast(self: &Arc<Self>, mut brokers: HashSet<String>, command: &Command) -> Command {
         brokers.extend(self.state().links.keys().cloned());
         let responses: Vec<_> = brokers.iter().map(|broker| self.request_broker(broker, command.clone())).collect();
@@ -304,7 +318,8 @@ impl Relay {
     }
 }
 
-/// The Proxy's address in routes: `remotingAccessAddr`, with or without a port, or else where the client's connection arrived.
+/// Returns the Proxy's address for use in routes: `remotingAccessAddr` (with or without a port) if it is set, otherwise
+/// the local address of the client's connection.
 fn advertised_address(access: &str, local: SocketAddr) -> String {
     match access.parse() {
         Ok(ip) => SocketAddr::new(ip, local.port()).to_string(),

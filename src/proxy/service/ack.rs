@@ -1,4 +1,5 @@
-//! What a consumer says of a message: AckMessage, ChangeInvisibleDuration, ForwardMessageToDeadLetterQueue.
+//! The calls with which a consumer reports the outcome of a message: AckMessage, ChangeInvisibleDuration and
+//! ForwardMessageToDeadLetterQueue.
 
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ pub(in crate::proxy) async fn change_invisible(
             .change_visibility(shared, VisibilityChange { millis, suspend: request.suspend(), is_by_proxy: false })
             .await
     };
-    // Clients go on with the receipt of the response, whatever its status.
+    // Clients adopt the receipt handle in the response regardless of its status, so a failure returns the old handle.
     let (status, receipt_handle) = match changed.await {
         Ok(receipt) => (None, receipt.to_string()),
         Err(error) => (Some(error.status()), request.receipt_handle.clone()),
@@ -66,7 +67,7 @@ pub(in crate::proxy) async fn dead_letter(
     Ok(api::ForwardMessageToDeadLetterQueueResponse::default())
 }
 
-/// The delivery that a receipt names. Its consumer is done with it, so it is renewed no more.
+/// Resolves a receipt handle to its delivery, and stops renewing the message because the consumer has finished with it.
 async fn take_delivery<'a>(
     caller: &Caller,
     topic: &'a str,
@@ -75,7 +76,8 @@ async fn take_delivery<'a>(
     lite_topic: &'a str,
 ) -> Result<Delivery<'a>, Error> {
     let (shared, receipt) = (caller.shared(), Receipt::parse(receipt)?);
-    // An ordinary group may consume a parent topic as a whole, and its clients name the lite topic all the same.
+    // A regular group may consume a whole parent topic, and its clients still name the lite topic. So the group
+    // determines whether this is a lite delivery.
     let is_lite = !lite_topic.is_empty() && {
         let route = shared.routes.topic(topic).await?;
         metadata::group(shared, group, Some(&route), CACHE_MAX_AGE).await?.lite_parent().is_some()

@@ -1,4 +1,4 @@
-//! Clients that come, stay and go: Telemetry, Heartbeat, NotifyClientTermination.
+//! The calls that manage a client's session: Telemetry, Heartbeat and NotifyClientTermination.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +10,15 @@ use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses};
 use crate::proxy::receipts::VisibilityChange;
 use crate::proxy::session::{self, Session};
 
-/// How long the stream of a session that has ended stays open. A client that says goodbye closes it itself, and opens another if we are faster.
+/// How long the telemetry stream stays open after its session has ended. A terminating client closes the stream itself,
+/// but would open a new one if the Proxy closed it first.
 const STREAM_CLOSE_DELAY: Duration = Duration::from_secs(5);
 
-/// How long, and at which pauses, settings wait for brokers that are starting. Some clients send theirs only once.
+/// How long, and at what interval, the Proxy retries a client's settings while brokers are starting. Some clients send
+/// their settings only once.
 const BROKER_STARTUP_WAIT: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(500));
 
-/// How long a consumer that has said goodbye keeps its messages, as in Java: its last acks may be on their way.
+/// How long a terminating consumer keeps its messages, as in Java. Its last acks may still be in transit.
 const FINAL_ACK_GRACE_MILLIS: i64 = 1_000;
 
 pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFailure> {
@@ -27,7 +29,7 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFai
         let peer = &call.caller.peer;
         session.on_connection_lost(peer.remote, peer.last_call(), peer.shared.monotonic_now());
     }
-    // Not when the Proxy stops: then the client goes on through another.
+    // Unsubscribe only if the client has gone. When the Proxy shuts down, the client continues through another Proxy.
     if matches!(outcome, Err(GrpcFailure::Cancelled)) && !session.has_telemetry() && !session.has_ended() {
         Box::pin(lite::unsubscribe(&call.caller, &session)).await;
     }
@@ -50,11 +52,11 @@ async fn run_telemetry(
             outgoing.ok_or_else(|| GrpcFailure::Unavailable("the session has ended".to_owned()))
         };
         tokio::select! {
-            said = requests.next() => match said? {
-                Some(said) => Box::pin(on_client_command(caller, session, said, responses)).await?,
+            command = requests.next() => match command? {
+                Some(command) => Box::pin(on_client_command(caller, session, command, responses)).await?,
                 None => return Ok(Code::Ok),
             },
-            told = outgoing => Box::pin(responses.write(told?)).await?,
+            frame = outgoing => Box::pin(responses.write(frame?)).await?,
             () = caller.shared().env.tasks.cancelled() => return Err(GrpcFailure::shutting_down()),
         }
     }
@@ -85,7 +87,7 @@ async fn on_client_command(
     responses.send(&*command).await
 }
 
-/// Java's Proxy has one prefix for every failure of settings, except for those that have no content.
+/// Adds the prefix that the Java Proxy puts on every settings error, except the error for empty settings.
 fn settings_error(error: Error) -> Error {
     match error.code() {
         Code::UnrecognizedClientType => error,
@@ -93,7 +95,7 @@ fn settings_error(error: Error) -> Error {
     }
 }
 
-/// Succeeds whether or not the client has sent its settings to this Proxy.
+/// Handles a heartbeat. It succeeds whether or not the client has sent its settings to this Proxy.
 pub(in crate::proxy) async fn heartbeat(
     caller: &Caller,
     request: &api::HeartbeatRequest,
@@ -103,11 +105,13 @@ pub(in crate::proxy) async fn heartbeat(
         ClientType::Unspecified if !session.has_telemetry() => {
             return Err(Error::refused(
                 Code::UnrecognizedClientType,
-                "cannot find client settings for this client; it has no telemetry here, and its heartbeat names no type",
+                "cannot find client settings for this client; it has no telemetry here, and its heartbeat names no \
+                 type",
             ));
         }
         ClientType::Unspecified | ClientType::Producer => {}
-        // Another Proxy may be renewing its messages, and asks the brokers whether it is alive.
+        // Record the group so that the consumer is registered with its brokers. Another Proxy may be renewing its
+        // messages, and checks with the brokers that it is alive.
         kind @ (ClientType::PushConsumer | ClientType::LitePushConsumer) => {
             session.observe_group(required_group(&request.group)?, kind == ClientType::LitePushConsumer);
         }

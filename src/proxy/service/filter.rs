@@ -1,4 +1,4 @@
-//! A consumer's filter as brokers take it.
+//! Conversion of a consumer's filter expression to a broker subscription.
 
 use crate::env::let_others_run;
 use crate::protocol::body::heartbeat::SubscriptionData;
@@ -15,7 +15,8 @@ use crate::proxy::error::require;
 /// A call yields after it has parsed an expression of more bytes than this.
 const SHORT_EXPRESSION_BYTES: usize = 1024;
 
-/// Lets other tasks run if [`to_subscription`] had a long expression to parse. A connection may bring many of them at once.
+/// Yields to other tasks if [`to_subscription`] had a long expression to parse. One connection may send many such
+/// expressions at once.
 pub(super) async fn yield_if_long(filter: Option<&FilterExpression>) {
     if filter.is_some_and(|filter| filter.expression.len() > SHORT_EXPRESSION_BYTES) {
         let_others_run().await;
@@ -42,7 +43,7 @@ pub(super) fn to_subscription(
     };
     if kind == FilterType::Sql {
         require!(!text.is_empty(), IllegalFilterExpression, "Expression can't be null! SQL92; the filter is empty");
-        // In Java it is the broker that parses the expression, and this is its text.
+        // In Java the broker parses the expression, so the error starts with the Java broker's text.
         sql92::Filter::parse(text)
             .map_err(|error| illegal_filter(&error).with_prefix("parse the consumer's subscription failed"))?;
         subscription.expression_type = "SQL92".to_owned();
@@ -68,7 +69,8 @@ fn illegal_tags(error: FilterError) -> Error {
     }
 }
 
-/// Brokers compare only the hashes of tags.
+/// Returns whether the record's tag matches the subscription. The Proxy checks this because brokers compare only tag
+/// hashes.
 pub(super) fn matches_tags(subscription: &SubscriptionData, record: &RecordView<'_>) -> bool {
     subscription.tags_set.is_empty()
         || record.property(key::TAGS).is_some_and(|tag| subscription.tags_set.contains(tag))

@@ -1,4 +1,5 @@
-//! SyncLiteSubscription. The brokers keep the subscriptions, each broker of the parent topic all of them.
+//! The SyncLiteSubscription call. Brokers store the subscriptions, and every broker of the parent topic has all of
+//! them.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::proxy::routes::CACHE_MAX_AGE;
 use crate::proxy::session::{ClientProfile, Session};
 use crate::proxy::{Error, Shared, message};
 
-/// By how many lite topics a client may be over its quota, as in Java: it counts them itself, and its threads race.
+/// The number of lite topics by which a client may exceed its quota, as in Java. The client enforces the quota itself,
+/// but its threads can race past it.
 const QUOTA_SLACK: usize = 300;
 
 pub(in crate::proxy) async fn sync_lite_subscription(
@@ -53,7 +55,7 @@ pub(in crate::proxy) async fn sync_lite_subscription(
     Ok(api::SyncLiteSubscriptionResponse::default())
 }
 
-/// Ends the subscriptions of a client that leaves, if it is a lite consumer.
+/// Removes the subscriptions of a departing client, if it is a lite consumer.
 pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
     let (ClientProfile { group: Some(group), is_lite: true, mut topics }, Ok(client)) =
         (session.profile(), caller.id())
@@ -69,7 +71,7 @@ pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
         ..LiteSubscription::default()
     };
     if let Err(error) = send_to_brokers(caller.shared(), session, change).await {
-        tracing::debug!(client, %error, "lite subscriptions stay until they expire");
+        tracing::debug!(client, %error, "cannot remove the client's lite subscriptions; they remain until they expire");
     }
 }
 
@@ -84,7 +86,7 @@ pub(super) fn check_parent_topic(group: &Group, topic: &str) -> Result<(), Error
     Ok(())
 }
 
-/// One that fails does not keep the change from the others.
+/// Sends the change to every readable broker of the parent topic, even if some fail. Returns the first error.
 async fn send_to_brokers(shared: &Shared, session: &Arc<Session>, change: LiteSubscription) -> Result<(), Error> {
     let route = shared.routes.topic(&change.topic).await?;
     let command =

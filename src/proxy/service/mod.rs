@@ -1,12 +1,16 @@
-//! RocketMQ's `MessagingService`: what each call means in requests to brokers.
+//! RocketMQ's gRPC `MessagingService`, which translates each call into requests to brokers.
 //!
 //! ```text
-//! route    QueryRoute, QueryAssignment              client   Telemetry (settings), Heartbeat, NotifyClientTermination
-//! send     SendMessage, EndTransaction, RecallMessage      lite     SyncLiteSubscription
-//! receive  ReceiveMessage (filter, popped)          outcome  AckMessage, ChangeInvisibleDuration, ForwardMessageToDeadLetterQueue
+//! route    QueryRoute, QueryAssignment
+//! send     SendMessage, EndTransaction, RecallMessage
+//! receive  ReceiveMessage (with filter and pop_response)
+//! ack      AckMessage, ChangeInvisibleDuration, ForwardMessageToDeadLetterQueue
+//! client   Telemetry (with settings), Heartbeat, NotifyClientTermination
+//! lite     SyncLiteSubscription
 //! ```
 //!
-//! Invariant: a call says OK only after the broker has. As in Java, the namespace of a topic or group is repeated and means nothing.
+//! Invariant: a call reports OK only after the broker has done so. As in Java, the namespace of a topic or group is
+//! echoed back but otherwise ignored.
 
 mod ack;
 mod client;
@@ -33,10 +37,10 @@ use super::{Error, Shared};
 use crate::protocol::ids::millis;
 use crate::protocol::topic_name::{self, GROUP_LENGTH_MAX, NameError, SYSTEM_GROUP_PREFIX, TOPIC_LENGTH_MAX};
 
-/// Messages of one send, and receipts of one ack.
+/// The maximum number of messages in one send, and of receipt handles in one ack.
 pub(super) const BATCH_MAX: usize = 1_024;
 
-/// Bytes of a namespace or a host, which a route repeats for each queue.
+/// The maximum length in bytes of a namespace or host name. A route response repeats these for each queue.
 const NAME_BYTES_MAX: usize = 255;
 
 const ILLEGAL_CHARACTERS: &str =
@@ -107,18 +111,20 @@ fn invisible_millis(shared: &Shared, requested: Option<api::Duration>, min: Dura
     Ok(requested)
 }
 
-/// The route has no master that may be read or written; perhaps the next one has.
+/// Returns the error for a route without a readable or writable master. It also makes routes refresh sooner, because a
+/// newer route may have one.
 fn no_queue_error(shared: &Shared, topic: &str, kind: &str) -> Error {
     shared.routes.refresh_sooner();
     Error::Refused(Code::Forbidden, format!("no {kind} queue; no master has one of {topic}"))
 }
 
-/// The same for a send or a poll, where Java's text has a prefix.
+/// Like `no_queue_error`, but with the exception prefix that the Java Proxy adds for sends and polls.
 fn prefixed_no_queue_error(shared: &Shared, topic: &str, kind: &str) -> Error {
     Error::Refused(Code::Forbidden, format!("{PROXY_EXCEPTION_PREFIX}{}", no_queue_error(shared, topic, kind)))
 }
 
-/// Where Java's Proxy sums up the failures of entries, its message is the name of their code.
+/// Prefixes a failure message with the name of its code. The Java Proxy uses that name as the message when it
+/// summarizes failed entries.
 fn with_code_prefix(status: Status) -> Status {
     match status.code() {
         Code::Ok | Code::MultipleResults => status,
@@ -126,7 +132,8 @@ fn with_code_prefix(status: Status) -> Status {
     }
 }
 
-/// The status of a call whose entries have these.
+/// Returns the status of a batch call: that of the first entry if all entries have the same code, otherwise
+/// `MultipleResults`.
 fn overall_status<'s>(mut statuses: impl Iterator<Item = &'s Status>) -> Option<Status> {
     let first = statuses.next()?;
     Some(if statuses.all(|status| status.code == first.code) { first.clone() } else { Code::MultipleResults.into() })

@@ -1,4 +1,4 @@
-//! The records in a broker's answer to a pop, each with its handle. Pure.
+//! Decoding of a broker's POP response into records and their handles. This module does no I/O.
 
 use crate::protocol::command::ExtFields;
 use crate::protocol::headers::lite::PopLiteResponse;
@@ -9,7 +9,7 @@ use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView, records};
 use crate::proxy::Error;
 
-/// A record, with the count of deliveries and the offset that its consumer is to see, and its handle.
+/// A popped record and its handle. The record carries the delivery count and queue offset that the consumer should see.
 pub(super) type PoppedMessage<'a> = (RecordView<'a>, Handle<'a>);
 
 pub(super) fn decode_pop<'a>(
@@ -21,7 +21,8 @@ pub(super) fn decode_pop<'a>(
     let receipts = Receipts::read(&header, broker).map_err(Error::malformed_response)?;
     let popped = records(body, BodyCrc::Trust).map(|record| {
         let mut record = record.map_err(Error::malformed_response)?;
-        // A retry brings its handle. One of an earlier pop is there when a consumer has sent a message on with all its properties.
+        // A retried message carries its handle in `POP_CK`. The property can also be left over from an earlier pop, if
+        // a consumer re-sent a message with all its properties, so its pop time is checked.
         let stored_handle = record.property(key::POP_CK).and_then(|text| Handle::parse(text).ok());
         let derived_handle = || receipts.handle(record.topic, record.queue_id, record.queue_offset);
         let handle =

@@ -1,4 +1,5 @@
-//! ReceiveMessage: messages from one broker. The responses are a status, the messages, and the time.
+//! The ReceiveMessage call, which pops messages from one broker. The response stream consists of a status, the messages
+//! and the delivery timestamp.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,25 +34,27 @@ use crate::proxy::routes::{CACHE_MAX_AGE, Master};
 use crate::proxy::session::{self, Session, StreamGuard};
 use crate::proxy::{Error, Shared, message};
 
-/// A poll ends so long before its client gives up.
+/// How long before the client's deadline a poll ends.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(500);
 
-/// How long after the end of a poll its answer is waited for. Generous, as messages in an answer that nobody reads stay hidden.
+/// How long the Proxy waits for the broker's response beyond the poll time. This is generous, because the messages in
+/// an unread response stay invisible.
 const POP_RESPONSE_GRACE: Duration = Duration::from_secs(15);
 
-/// How long a broker may take to say whether it has messages.
+/// How long a broker may take to report whether it has messages.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the link of a client that has left stays open for an answer that is on its way.
+/// How long a departed client's broker connection stays open for a response that may be in transit.
 const LINGER: Duration = Duration::from_millis(200);
 
-/// Nothing is popped for a connection with so many bytes that it has not read.
+/// No messages are popped for a connection that has this many bytes of unread responses.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 
-/// Nor for a push consumer that holds so many messages; clients stop at 1,024 by default.
+/// No messages are popped for a push consumer that holds this many unacknowledged messages. Clients stop at 1,024 by
+/// default.
 const LEASES_MAX: usize = 65_536;
 
-/// A request that has passed its checks.
+/// A validated ReceiveMessage request.
 struct ReceivePoll<'a> {
     caller: &'a Caller,
     session: Arc<Session>,
@@ -59,7 +62,8 @@ struct ReceivePoll<'a> {
     subscription: SubscriptionData,
     group: Arc<Group>,
     master: Master,
-    /// The topic's other masters, for a simple consumer. A push consumer has a poll at each master.
+    /// The topic's other masters, which a simple consumer's poll also checks. Empty for a push consumer, which polls
+    /// each master separately.
     other_masters: Vec<Master>,
     is_abandoned: AtomicBool,
     wait: Duration,
@@ -77,7 +81,7 @@ type PoppedDelivery<'a> = (RecordView<'a>, Delivery<'a>);
 
 pub(in crate::proxy) async fn receive(Call { caller, requests, responses }: &mut Call) -> Result<Code, GrpcFailure> {
     let (request, shared) = (requests.single().await?, caller.shared());
-    // What comes before and after the wait is boxed, so that a poll that waits is small.
+    // The steps before and after the wait are boxed, to keep the future of a waiting poll small.
     let poll = match Box::pin(ReceivePoll::validate(caller, request)).await {
         Ok(poll) => poll,
         Err(error) => return respond_with_error(shared, responses, error).await,
@@ -86,7 +90,7 @@ pub(in crate::proxy) async fn receive(Call { caller, requests, responses }: &mut
     let mut pop = pin!(poll.pop());
     let completion: BoxFuture<'_, _> = tokio::select! {
         biased;
-        answer = &mut pop => Box::pin(poll.deliver(answer, responses)),
+        result = &mut pop => Box::pin(poll.deliver(result, responses)),
         () = responses.cancelled() => Box::pin(poll.abandon(pop, stream_guard, responses)),
         () = shared.env.tasks.cancelled() => Box::pin(poll.abandon(pop, stream_guard, responses)),
     };
@@ -103,7 +107,12 @@ impl<'a> ReceivePoll<'a> {
         filter::yield_if_long(request.filter_expression.as_ref()).await;
         let requested = || invisible_millis(shared, request.invisible_duration, shared.options.invisible_min);
         let requested = (!request.auto_renew).then(requested).transpose()?;
-        require!(request.batch_size > 0, BadRequest, "the batch size is {}", request.batch_size);
+        require!(
+            request.batch_size > 0,
+            BadRequest,
+            "the batch size must be positive, but it is {}",
+            request.batch_size
+        );
         let permits = acquire_permits(caller)?;
         let route = shared.routes.topic(topic).await?;
         let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
@@ -118,12 +127,13 @@ impl<'a> ReceivePoll<'a> {
         require!(
             caller.peer.responses.held() < UNREAD_BYTES_MAX,
             TooManyRequests,
-            "flow limit; the client has not read the messages that it got"
+            "flow limit; the client has not yet read the messages that were sent to it"
         );
         session.observe_topic(Some(group_name), is_lite, &subscription);
         let mut wait = wait(&shared.options, request.long_polling_timeout, caller.time_left())?;
         if is_lite && !request.auto_renew {
-            // Such clients always name the first broker, and their lite topics may be on any.
+            // Lite simple consumers always name the first broker, but their lite topics may be on any, so the polls
+            // rotate over all brokers.
             let brokers = route.readable().count();
             master = route
                 .readable()
@@ -134,7 +144,7 @@ impl<'a> ReceivePoll<'a> {
         let others =
             route.readable().map(|broker_queues| &broker_queues.master).filter(|other| other.name != master.name);
         let others = if is_lite || request.auto_renew { Vec::new() } else { others.cloned().collect() };
-        // A push consumer names none and gets the `consumeTimeoutMinute` of its group.
+        // A push consumer specifies no invisible time, and gets the `consumeTimeoutMinute` of its group.
         let invisible_time = requested.unwrap_or(group.consume_timeout_millis());
         let (topic, master) = (resource.unwrap_or_default(), master.clone());
         let ReceiveMessageRequest { batch_size, auto_renew, attempt_id, .. } = request;
@@ -163,7 +173,7 @@ impl<'a> ReceivePoll<'a> {
         }
     }
 
-    /// Waits at the master that the client named only when no master has a message now.
+    /// Pops from any master that has messages now. If none has any, long-polls the master that the client named.
     async fn pop_anywhere(&self) -> Result<PopResult<'_>, Error> {
         let shared = self.caller.shared();
         let until = shared.monotonic_now() + self.wait;
@@ -187,7 +197,8 @@ impl<'a> ReceivePoll<'a> {
         }
     }
 
-    /// Returns `master` if it has messages. Unlike a pop this hides none, so it is safe to give up on a hung broker.
+    /// Returns `master` if it has messages. Unlike a pop, this makes no message invisible, so it is safe to give up on
+    /// a hung broker.
     async fn probe<'m>(&self, master: &'m Master) -> Option<&'m Master> {
         let header = NotificationRequest {
             consumer_group: &self.group.0.group_name,
@@ -222,14 +233,15 @@ impl<'a> ReceivePoll<'a> {
             }
             other => other,
         };
-        // Zero is now by the broker's clock, except in a lite pop at Java's broker.
+        // A `born_time` of 0 means the current time on the broker's clock, except in a lite pop at a Java broker.
         let omits_time = wait.is_zero() && self.group.lite_parent().is_none();
         let mut born_time = if omits_time { 0 } else { self.caller.shared().wall_now().0 };
         loop {
             let call = link.begin_call(self.pop_request(wait, born_time)?, wait + POP_RESPONSE_GRACE);
             let call = call.map_err(Error::from).map_err(map_error)?;
             match call.await.map_err(Error::from).and_then(ensure_success) {
-                // The client still waits, so it is the Proxy's clock that is behind the broker's.
+                // The broker considers the pop expired although the client is still waiting, so the Proxy's clock must
+                // be behind the broker's. Retry without a timestamp.
                 Err(error) if is_late_pop(&error) && born_time != 0 && !self.is_abandoned.load(Relaxed) => {
                     born_time = 0
                 }
@@ -238,8 +250,9 @@ impl<'a> ReceivePoll<'a> {
         }
     }
 
-    /// What our brokers take in the place of a push consumer's invisible time. Java's do not know the field, and the time in the
-    /// answer shows which it was, so the two always differ.
+    /// Returns the lease time for a push consumer, which mqcontainer brokers use instead of the invisible time. Java
+    /// brokers ignore the field. The time in the response shows which value the broker used, so the two are made to
+    /// differ.
     fn lease_time(&self) -> Option<i64> {
         let time = millis(self.caller.shared().options.lease_time);
         self.auto_renew.then_some(time + i64::from(time == self.invisible_time))
@@ -297,7 +310,8 @@ impl<'a> ReceivePoll<'a> {
         Ok(deliveries.collect())
     }
 
-    /// The client has cancelled the call, or the Proxy stops. The broker still has the poll, and may hide messages for it.
+    /// Ends the call after the client has cancelled it or the Proxy has begun to shut down. The broker still holds the
+    /// poll, so any messages that it returns are made visible again.
     async fn abandon<'p>(
         &'p self,
         mut pop: impl Future<Output = Result<PopResult<'p>, Error>> + Unpin,
@@ -351,10 +365,12 @@ impl<'a> ReceivePoll<'a> {
         outcome
     }
 
-    /// Deals with the messages that the consumer is not to see, and returns the others.
+    /// Returns the messages to deliver. Messages whose tag does not match are acknowledged, and those that have used up
+    /// their attempts go to the dead-letter queue.
     async fn filter_deliverable<'t>(&self, deliveries: Vec<PoppedDelivery<'t>>) -> Vec<PoppedDelivery<'t>> {
         let (shared, mut kept) = (self.caller.shared(), Vec::with_capacity(deliveries.len()));
-        // A dead letter keeps the attempts that it has used up, so they say nothing about the group that reads it.
+        // A dead letter keeps its old attempt count, which must not count against the group that reads the dead-letter
+        // queue.
         let limits_attempts = !topic_name::is_dlq(&self.topic.name);
         for (record, delivery) in deliveries {
             if !filter::matches_tags(&self.subscription, &record) {
@@ -368,7 +384,8 @@ impl<'a> ReceivePoll<'a> {
         kept
     }
 
-    /// How many of the messages the connection has room for, and all responses of the call if that is any.
+    /// Encodes as many messages as fit into the connection's memory budget. Returns their number and all response
+    /// frames of the call, or an error if there is no message to send.
     fn encode(&self, deliveries: &[PoppedDelivery<'_>], body: &Bytes) -> (usize, Result<Bytes, Error>) {
         let shared = self.caller.shared();
         let (mut out, mut charge) =
@@ -412,7 +429,8 @@ async fn check_leases(caller: &Caller, session: &Arc<Session>, is_lite: bool) ->
         require!(
             !is_lite || held <= shared.options.lite_unacknowledged,
             Forbidden,
-            "The client [{}] has too many unacked messages. Unacked count: {held}; the limit is maxLiteRenewNumPerChannel",
+            "The client [{}] has too many unacked messages. Unacked count: {held}; the limit is \
+             maxLiteRenewNumPerChannel",
             caller.id()?
         );
         require!(
@@ -429,7 +447,7 @@ async fn check_leases(caller: &Caller, session: &Arc<Session>, is_lite: bool) ->
     check()
 }
 
-/// One among the polls of the connection, and one among all.
+/// Acquires two long-poll permits: one from the connection's limit and one from the Proxy's overall limit.
 fn acquire_permits(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
     Ok([
         caller.peer.long_polls.try_acquire().map_err(|_| Error::Busy("half of grpcMaxConcurrentCallsPerConnection"))?,
@@ -437,7 +455,8 @@ fn acquire_permits(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
     ])
 }
 
-/// How long the broker is to hold the poll. The configured minimum applies only if the deadline leaves room for it.
+/// Returns how long the broker should hold the poll. The configured minimum applies only if the client's deadline
+/// allows it.
 fn wait(options: &Options, requested: Option<api::Duration>, time_left: Option<Duration>) -> Result<Duration, Error> {
     let time_left = time_left.unwrap_or(Duration::MAX);
     require!(
@@ -452,7 +471,8 @@ fn wait(options: &Options, requested: Option<api::Duration>, time_left: Option<D
     Ok(requested.clamp(shortest, longest))
 }
 
-/// Whether a broker has refused a pop because its poll time was over, and not because there are no messages.
+/// Returns whether a broker rejected a pop because its poll time had already elapsed, rather than because there were no
+/// messages.
 fn is_late_pop(error: &Error) -> bool {
     matches!(error, Error::Broker { code: response::POLLING_TIMEOUT, remark } if remark.contains(LATE_POP_REMARK))
 }
@@ -463,7 +483,7 @@ fn no_new_message() -> Error {
 
 fn log_if_failed(failure: Option<Error>) {
     if let Some(error) = failure {
-        tracing::debug!(%error, "a message that no consumer has got stays hidden for its time");
+        tracing::debug!(%error, "cannot ack, release or dead-letter an undelivered message; it reappears when its invisible time expires");
     }
 }
 

@@ -1,4 +1,5 @@
-//! QueryRoute and QueryAssignment. Every queue is said to be at this Proxy, as the client reaches it.
+//! The QueryRoute and QueryAssignment calls. The responses list every queue under the address at which the client
+//! reaches this Proxy.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,10 +13,10 @@ use crate::proxy::grpc::Caller;
 use crate::proxy::routes::{BrokerQueues, CACHE_MAX_AGE};
 use crate::proxy::{Error, metadata};
 
-/// Addresses of an access point.
+/// The maximum number of addresses in a client's access point.
 const ADDRESSES_MAX: usize = 64;
 
-/// Asks anew, so that a client that starts sees what an operator has just changed.
+/// Handles QueryRoute. It refreshes the cache first, so that a starting client sees what an operator has just changed.
 pub(in crate::proxy) async fn route(
     caller: &Caller,
     request: &api::QueryRouteRequest,
@@ -39,7 +40,8 @@ pub(in crate::proxy) async fn route(
     Ok(api::QueryRouteResponse { status: None, message_queues: queues.collect() })
 }
 
-/// Every consumer gets everything, as brokers share out messages. An ordered group polls once for each queue, since a poll takes a queue for itself.
+/// Handles QueryAssignment. Every consumer is assigned everything, because with POP the brokers distribute the
+/// messages. An ordered group gets one assignment per queue, because each poll locks a queue.
 pub(in crate::proxy) async fn assignment(
     caller: &Caller,
     request: &api::QueryAssignmentRequest,
@@ -61,7 +63,7 @@ pub(in crate::proxy) async fn assignment(
     Ok(api::QueryAssignmentResponse { status: None, assignments: assignments.collect() })
 }
 
-/// One queue of a broker, or without `id` all of them.
+/// Describes the broker's queue `id`, or all of its queues (as id -1) if `id` is `None`.
 fn queue(
     topic: &Option<Resource>,
     broker_queues: &BrokerQueues,
@@ -83,8 +85,9 @@ fn queue(
     }
 }
 
-/// The advertised address, else the client's access point, else where its call arrived. A list stays whole: clients turn to its next address at
-/// once, but ask for a new route only after 30 s, or never.
+/// Returns the endpoints to put in routes: the advertised address, else the client's access point, else the local
+/// address of its connection. An access point with several addresses is kept whole, because clients fail over to the
+/// next address immediately but fetch a new route only after 30 s, or never.
 fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<Endpoints, Error> {
     let shared = caller.shared();
     if let Some(advertised) = parse_endpoints(&shared.options.advertised) {

@@ -1,4 +1,4 @@
-//! What producers do: SendMessage, EndTransaction, RecallMessage.
+//! The producer calls: SendMessage, EndTransaction and RecallMessage.
 
 use std::time::Duration;
 
@@ -18,10 +18,11 @@ use crate::proxy::message::ValidatedMessage;
 use crate::proxy::routes::{CACHE_MAX_AGE, Route};
 use crate::proxy::{Error, Shared, TransactionId, metadata, placement};
 
-/// How long a broker may take for a message, within these bounds a little less than the client waits: its next attempt then avoids that broker.
+/// The bounds of the timeout for a send to a broker. Within them, the timeout is slightly shorter than the client's, so
+/// that the broker is marked as failed in time for the client's retry to avoid it.
 const SEND_TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// Checks all messages, then stores one after the other. None is stored after one that has failed, so their order holds.
+/// Validates all messages, then sends them one by one. Sending stops at the first failure, which preserves their order.
 pub(in crate::proxy) async fn send(
     caller: &Caller,
     request: &api::SendMessageRequest,
@@ -71,7 +72,8 @@ fn failure_status(error: &Error) -> api::Status {
     }
 }
 
-/// Java's `SendStatus` of a message that may be stored, but not as safely as its broker promises.
+/// Returns Java's `SendStatus` name for a code that means the message may be stored, but without the broker's
+/// configured durability.
 fn send_status(code: Code) -> Option<&'static str> {
     match code {
         Code::MasterPersistenceTimeout => Some("FLUSH_DISK_TIMEOUT"),
@@ -88,8 +90,8 @@ async fn check_message_type(shared: &Shared, topic: &str, route: &Route, kind: M
         require!(
             types.contains(&kind),
             MessagePropertyConflictWithType,
-            "{PROXY_EXCEPTION_PREFIX}TopicMessageType validate failed, the expected type is {expected}, but actual type is {name}; \
-             mqadmin updateTopic -a +message.type={name} makes a topic that takes such messages"
+            "{PROXY_EXCEPTION_PREFIX}TopicMessageType validate failed, the expected type is {expected}, but actual \
+             type is {name}; mqadmin updateTopic -a +message.type={name} makes a topic that takes such messages"
         );
     }
     Ok(())
@@ -118,7 +120,7 @@ async fn send_to_broker(
     let header = SendRequest {
         producer_group: topic,
         topic,
-        // Itself, so that a route that is out of date does not bring a deleted topic back.
+        // The topic is its own default topic, so that a stale route cannot recreate a deleted topic.
         default_topic: topic,
         default_topic_queue_nums: metadata::NEW_TOPIC_QUEUES,
         queue_id,
@@ -141,7 +143,7 @@ async fn send_to_broker(
     };
     if is_transaction {
         let (_, physical_offset) = message_id::decode(stored.msg_id)
-            .ok_or_else(|| Error::malformed_response("msgId names no place in the log"))?;
+            .ok_or_else(|| Error::malformed_response("msgId does not contain a commit log offset"))?;
         entry.transaction_id =
             TransactionId { broker: &master.name, offset: stored.queue_offset, physical_offset }.to_string();
     }
@@ -157,7 +159,8 @@ pub(in crate::proxy) async fn end_transaction(
     let commit_or_rollback = match request.resolution() {
         TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
         TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
-        // The broker will ask again, and Java's would not answer.
+        // Nothing is forwarded for an unknown outcome. The broker will check back again, and a Java broker would not
+        // respond.
         TransactionResolution::Unspecified => return Ok(api::EndTransactionResponse::default()),
     };
     let header = EndTransaction {
@@ -183,8 +186,12 @@ pub(in crate::proxy) async fn recall(
     let (shared, topic) = (caller.shared(), required_topic(&request.topic)?);
     let route = shared.routes.topic(topic).await?;
     check_message_type(shared, topic, &route, MessageType::Delay).await?;
-    let invalid =
-        |error| Error::Refused(Code::BadRequest, format!("{PROXY_EXCEPTION_PREFIX}{error}; use that of the send"));
+    let invalid = |error| {
+        Error::Refused(
+            Code::BadRequest,
+            format!("{PROXY_EXCEPTION_PREFIX}{error}; use the recall handle from the send result"),
+        )
+    };
     let broker = RecallHandle::decode(&request.recall_handle).map_err(invalid)?.broker;
     let broker_queues = route.brokers.iter().find(|broker_queues| *broker_queues.master.name == broker);
     let broker_queues =

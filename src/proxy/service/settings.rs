@@ -1,4 +1,4 @@
-//! The settings that a client gets for those that it has sent: the Proxy's for a producer, its group's for a consumer.
+//! Client settings negotiation. A producer receives the Proxy's settings, and a consumer receives those of its group.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ use crate::proxy::metadata::{self, Group};
 use crate::proxy::session::ClientProfile;
 use crate::proxy::{Error, Shared};
 
-/// The pauses between attempts of a group that names none.
+/// The delays between delivery attempts for a group that configures none.
 const DEFAULT_RETRY_SECONDS: [i64; 18] =
     [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1_200, 1_800, 3_600, 7_200];
 
-/// Bytes of the settings of one client; decoded they take many times as much.
+/// The maximum encoded size of one client's settings. They take many times as much memory once decoded.
 const SETTINGS_BYTES_MAX: usize = 128 * 1024;
 
-/// Fills in the server's part, and returns what the client's part says.
+/// Fills in the server's part of `settings`, and returns the profile that the client's part describes.
 pub(super) async fn complete_settings(shared: &Shared, settings: &mut Settings) -> Result<ClientProfile, Error> {
     require!(
         prost::Message::encoded_len(settings) <= SETTINGS_BYTES_MAX,
@@ -39,7 +39,7 @@ pub(super) async fn complete_settings(shared: &Shared, settings: &mut Settings) 
         }
     };
     settings.backoff_policy = Some(policy);
-    // Some clients fail without it.
+    // Some clients fail if the metric settings are missing.
     settings.metric = Some(Metric { on: false, endpoints: None });
     Ok(profile)
 }
@@ -70,7 +70,8 @@ async fn complete_consumer(
     let (options, name) = (&shared.options, required_group(&subscription.group)?.to_owned());
     let mut topics = Vec::new();
     for entry in &subscription.subscriptions {
-        // A wrong filter is refused where it is used: some clients wait for their settings for ever.
+        // An invalid filter is skipped here and rejected when it is used, because some clients would wait for their
+        // settings forever.
         topics.extend(
             filter::to_subscription(required_topic(&entry.topic)?, entry.expression.as_ref(), shared.wall_now()).ok(),
         );
@@ -80,7 +81,7 @@ async fn complete_consumer(
         Some(first) => shared.routes.topic(&first.topic).await.ok(),
         None => None,
     };
-    // Asked anew: a client decides once whether it keeps the order.
+    // Refresh the cached group, because a client decides only once whether it consumes in order.
     let group = metadata::group(shared, &name, route.as_deref(), Duration::ZERO).await?;
     require!(
         is_lite == group.lite_parent().is_some(),

@@ -1,4 +1,5 @@
-//! The messages that a push consumer holds, and when each is to be renewed. Pure.
+//! Leases: the unacknowledged messages that a push consumer holds, and the schedule for renewing their invisible time.
+//! This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,10 +11,11 @@ use crate::protocol::ids::PhysicalOffset;
 use crate::proxy::Error;
 use crate::proxy::receipts::{Delivery, Receipt};
 
-/// A record: its broker and its place. A second delivery of it takes the place of the first.
+/// Identifies a record by broker name and commit log offset. A redelivery of the record replaces the earlier lease.
 type LeaseKey = (String, PhysicalOffset);
 
-/// How long a response may take to reach its client. One that is younger when a connection breaks may be lost.
+/// How long a response may take to reach its client. A response sent less than this long before a connection breaks may
+/// be lost.
 const TRANSIT_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -24,17 +26,17 @@ pub(super) struct Lease {
     group: String,
     topic: String,
     lite_topic: Option<String>,
-    /// The newest one; the consumer has the first.
+    /// The latest receipt handle. The consumer has only the original one.
     receipt: String,
     is_renewed: bool,
-    /// A renewal is on its way.
+    /// Whether a renewal or other visibility change is in progress.
     is_pending: bool,
-    /// The peer of the connection that carried the message.
+    /// The remote address of the connection that carried the message.
     delivered_via: SocketAddr,
-    /// The consumer may never have received it. Renewals would then keep it from everybody.
+    /// Whether the consumer may never have received the message. Renewing it would then hide it from all consumers.
     may_be_lost: bool,
     started_at: Duration,
-    /// When the broker shows the message again.
+    /// When the broker makes the message visible again.
     expires_at: Duration,
 }
 
@@ -43,7 +45,7 @@ impl Lease {
         self.is_renewed && !self.is_pending && !self.may_be_lost
     }
 
-    /// Whether it was given out less than `longest` ago, and can be renewed.
+    /// Returns whether the lease is renewable and started less than `max_age` ago.
     pub(super) fn is_renewable_at(&self, now: Duration, max_age: Duration) -> bool {
         self.is_renewable() && now < self.started_at + max_age
     }
@@ -77,16 +79,17 @@ impl Leases {
     }
 
     pub(super) fn remove(&mut self, delivery: &Delivery<'_>) {
-        // A simple consumer has none.
+        // A simple consumer has no leases, so avoid allocating the key.
         if !self.0.is_empty() {
             self.0.remove(&key(&delivery.receipt));
         }
     }
 
-    /// The client's connection broke at `now`, and messages that may have been in transit are renewed no more.
+    /// Stops renewing the messages that may have been in transit when the client's connection broke at `now`.
     ///
-    /// Its last call from `peer` began at `last_call`; a connection may have been dead since then. Through a load
-    /// balancer, recent messages of the Proxy's other connections took the broken one too.
+    /// The client's last call from `peer` started at `last_call`, and the connection may have been dead since then.
+    /// Behind a load balancer, messages recently sent over the Proxy's other connections also passed through the broken
+    /// one.
     pub(super) fn on_connection_lost(&mut self, peer: SocketAddr, last_call: Duration, now: Duration) {
         for lease in self.0.values_mut() {
             let alive_until = if lease.delivered_via == peer { last_call } else { now };
@@ -94,13 +97,14 @@ impl Leases {
         }
     }
 
-    /// The brokers of the messages, each once.
+    /// Returns the names of the brokers that hold the leased messages.
     pub(super) fn brokers(&self) -> BTreeSet<String> {
         let names: BTreeSet<&String> = self.0.keys().map(|(broker, _)| broker).collect();
         names.into_iter().cloned().collect()
     }
 
-    /// Forgets those that have run out, and returns those of which half a `term` is left, unless they are older than `longest`.
+    /// Drops expired leases, and returns those due for renewal, grouped by broker. A lease is due when at most half of
+    /// `lease_time` remains, unless it is older than `max_age`.
     pub(super) fn take_due(&mut self, now: Duration, lease_time: Duration, max_age: Duration) -> Vec<Vec<Lease>> {
         self.0.retain(|_, lease| now < lease.expires_at);
         if self.0.is_empty() {
@@ -109,7 +113,8 @@ impl Leases {
         self.begin_changes(&|lease| lease.is_renewable_at(now, max_age) && lease.expires_at <= now + lease_time / 2)
     }
 
-    /// The chosen ones, broker by broker, so that one that hangs holds up no other.
+    /// Marks the leases selected by `is_chosen` as pending and returns them. They are grouped by broker, so that a hung
+    /// broker does not delay the others.
     pub(super) fn begin_changes(&mut self, is_chosen: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
         let mut by_broker: HashMap<&str, Vec<Lease>> = HashMap::new();
         for ((broker, _), lease) in self.0.iter_mut().filter(|(_, lease)| is_chosen(lease)) {
@@ -119,13 +124,14 @@ impl Leases {
         by_broker.into_values().collect()
     }
 
-    /// Whether the consumer still holds the message under this lease.
+    /// Returns whether the consumer still holds the message under this lease.
     pub(super) fn contains(&self, lease: &Lease) -> bool {
         let current = lease.delivery().ok().and_then(|delivery| self.0.get(&key(&delivery.receipt)));
         current.is_some_and(|current| current.started_at == lease.started_at)
     }
 
-    /// A change has ended with this receipt, and with this end if it has succeeded.
+    /// Completes a visibility change and stores `receipt`. `expires_at` is the new expiry, or `None` if the change
+    /// failed.
     pub(super) fn finish_change(&mut self, lease: &Lease, receipt: &Receipt<'_>, expires_at: Option<Duration>) {
         if let Some(current) = self.0.get_mut(&key(receipt)).filter(|current| current.started_at == lease.started_at) {
             (current.receipt, current.expires_at, current.is_pending) =

@@ -1,4 +1,5 @@
-//! A client's own connections to brokers. Brokers know a client by its connection: there tools find it, and there its transactions are checked.
+//! Links: the broker connections dedicated to one gRPC client. Brokers identify a client by its connection, and use it
+//! for admin queries and transaction check-backs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,25 +19,25 @@ use crate::proxy::routes::{CACHE_MAX_AGE, Master};
 use crate::proxy::{Error, Shared, metadata};
 use crate::remoting::Connection;
 
-/// Between heartbeats to brokers, as of remoting clients.
+/// The interval between heartbeats to brokers, the same as for remoting clients.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The same after one has failed.
+/// The delay before a failed heartbeat is retried.
 const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// Topics of one client that brokers are told of.
+/// The maximum number of a client's topics that are reported to brokers.
 const TOPICS_MAX: usize = 1_024;
 
-/// Bytes of their filters, after which no further one is added.
+/// No further topic is added to a profile once its filter expressions total this many bytes.
 const FILTER_BYTES_MAX: usize = 16 * 1024;
 
-/// What a client produces or consumes.
+/// The consumer group of a client, and the topics that it produces to or consumes.
 #[derive(Clone, Default)]
 pub(in crate::proxy) struct ClientProfile {
-    /// None of a producer.
+    /// The consumer group, or `None` for a producer.
     pub group: Option<String>,
     pub is_lite: bool,
-    /// With the filters of a consumer.
+    /// The client's topics. For a consumer, each includes its filter.
     pub topics: Vec<SubscriptionData>,
 }
 
@@ -47,7 +48,7 @@ impl ClientProfile {
     }
 }
 
-/// Closed when it is dropped.
+/// A client's dedicated connection to one broker. Dropping it closes the connection.
 pub(super) struct Link {
     address: Arc<str>,
     connection: Connection,
@@ -62,7 +63,7 @@ impl Drop for Link {
 }
 
 impl Session {
-    /// Asks a broker over the client's own connection.
+    /// Sends a request to a broker over the client's dedicated connection.
     pub(in crate::proxy) async fn call(
         self: &Arc<Self>,
         shared: &Shared,
@@ -73,7 +74,7 @@ impl Session {
         ensure_success(self.link(shared, master).await?.call(command, timeout).await?)
     }
 
-    /// That connection, made now if there is none.
+    /// Returns the client's dedicated connection to `master`, opening it if necessary.
     pub(in crate::proxy) async fn link(
         self: &Arc<Self>,
         shared: &Shared,
@@ -90,7 +91,8 @@ impl Session {
         self.state().profile.clone()
     }
 
-    /// What the client says of itself. A producer keeps the topics that it has used without naming them.
+    /// Applies the profile from the client's settings. A consumer's topics are replaced, while a producer keeps the
+    /// topics that it has used without declaring them.
     pub(in crate::proxy) fn set_profile(&self, profile: ClientProfile) {
         let mut state = self.state();
         if profile.group.is_some() {
@@ -103,7 +105,8 @@ impl Session {
         }
     }
 
-    /// What a call shows of a client, which may have said it to a Proxy before this one.
+    /// Adds a topic seen in a call to the client's profile. The client may have sent its settings only to a previous
+    /// Proxy.
     pub(in crate::proxy) fn observe_topic(&self, group: Option<&str>, is_lite: bool, subscription: &SubscriptionData) {
         let mut state = self.state();
         let profile = &mut state.profile;
@@ -115,7 +118,7 @@ impl Session {
         }
     }
 
-    /// What a heartbeat shows of a push consumer whose other calls may all go to other Proxies.
+    /// Records the group seen in a push consumer's heartbeat. All of its other calls may go to other Proxies.
     pub(in crate::proxy) fn observe_group(&self, group: &str, is_lite: bool) {
         let profile = &mut self.state().profile;
         if profile.group.is_none() && profile.topics.is_empty() {
@@ -123,10 +126,11 @@ impl Session {
         }
     }
 
-    /// Has the brokers told of the client, if that is due.
+    /// Starts sending the client's heartbeat to its brokers, if one is due.
     pub(in crate::proxy) fn heartbeat_if_due(self: &Arc<Self>, shared: &Arc<Shared>, now: Duration) {
         let mut state = self.state();
-        // A producer without telemetry would take checks away from those that can answer them.
+        // A producer without a telemetry stream is not registered, because it would take transaction check-backs away
+        // from producers that can respond.
         let is_present = state.outbox().is_some() || state.profile.group.is_some() && !state.has_left;
         if !is_present
             || state.has_ended
@@ -142,7 +146,8 @@ impl Session {
 
     async fn send_heartbeats(self: Arc<Self>, shared: Arc<Shared>, profile: ClientProfile) {
         let (mut masters, mut has_failed) = (Vec::<Master>::new(), false);
-        // A group has its retry topic on every broker at which a member has registered.
+        // If no topic is known, use the group's retry topic, which exists on every broker with which a member has
+        // registered.
         let fallback = profile.group.as_deref().filter(|_| profile.topics.is_empty()).map(topic_name::retry_topic);
         for topic in profile.topics.iter().map(|subscription| &subscription.topic).chain(&fallback) {
             match heartbeat_targets(&shared, topic, profile.group.is_some()).await {
@@ -190,7 +195,8 @@ fn find_open_link(links: &mut Vec<Link>, master: &Master) -> Option<Connection> 
     links.iter().find(|link| link.address == master.address).map(|link| link.connection.clone())
 }
 
-/// The brokers that have to know of a client of `topic`: of a producer only those that may check a transaction.
+/// Returns the brokers that need heartbeats for a client of `topic`. A producer needs them only if the topic can have
+/// transactions to check.
 async fn heartbeat_targets(shared: &Shared, topic: &str, is_consumer: bool) -> Result<Vec<Master>, Error> {
     let route = shared.routes.topic(topic).await?;
     let needs_heartbeat = is_consumer
@@ -202,7 +208,7 @@ async fn heartbeat_targets(shared: &Shared, topic: &str, is_consumer: bool) -> R
 fn heartbeat_data(client: &str, ClientProfile { group, is_lite, topics }: ClientProfile) -> HeartbeatData {
     let mut data = HeartbeatData { client_id: client.to_owned(), ..HeartbeatData::default() };
     if group.is_some() && topics.is_empty() {
-        // A heartbeat of version 2, which has a fingerprint, can leave the group's subscriptions as they are.
+        // Send a version 2 heartbeat (one with a fingerprint), which can leave the group's subscriptions unchanged.
         (data.without_sub, data.heartbeat_fingerprint) = (true, 1);
     }
     match group {

@@ -1,7 +1,9 @@
-//! Whether a consumer that has stopped calling this Proxy is dead, or calls another one. Pure.
+//! Liveness check for a consumer that has stopped calling this Proxy: it is either dead or calling another Proxy. This
+//! module does no I/O.
 //!
-//! A Proxy registers a consumer at its brokers only while it hears from it. So a Proxy that has withdrawn its own
-//! registration learns from the brokers' list of consumers whether any other Proxy still hears from the consumer.
+//! A Proxy keeps a consumer registered with its brokers only while it receives calls from that consumer. After
+//! withdrawing its own registration, a Proxy can therefore learn from the brokers' consumer lists whether another Proxy
+//! is still in contact with the consumer.
 
 use std::time::Duration;
 
@@ -9,9 +11,10 @@ use std::time::Duration;
 pub(super) struct LivenessCheck {
     /// The silence after which a consumer counts as absent. The other times are fractions of it.
     silence_timeout: Duration,
-    /// None while the brokers are being asked.
+    /// The time of the next check, or `None` while the brokers are being queried.
     next_check: Option<Duration>,
-    /// A negative answer before this time is not final: a new master knows the consumer only after a few seconds.
+    /// A negative result before this time is not final, because a new master learns of the consumer only after a few
+    /// seconds.
     trusted_until: Duration,
     is_dead: bool,
 }
@@ -24,7 +27,8 @@ pub(super) enum LivenessStep {
 }
 
 impl LivenessCheck {
-    /// The first check leaves the brokers time to notice that this Proxy has withdrawn its registration.
+    /// Schedules the first check after a short delay, so that the brokers can notice that this Proxy has withdrawn its
+    /// registration.
     pub(super) fn new(now: Duration, silence_timeout: Duration) -> LivenessCheck {
         LivenessCheck {
             silence_timeout,
@@ -41,7 +45,8 @@ impl LivenessCheck {
         self.next_check.take_if(|due| *due <= now).map_or(LivenessStep::Wait, |_| LivenessStep::QueryBrokers)
     }
 
-    /// The brokers were asked; `may_be_alive` if one lists the consumer or none has answered.
+    /// Records the result of querying the brokers. `may_be_alive` is true if a broker lists the consumer or none has
+    /// responded.
     pub(super) fn on_check_result(&mut self, may_be_alive: bool, now: Duration) {
         if may_be_alive {
             self.trusted_until = now + self.silence_timeout / 2;
@@ -55,7 +60,8 @@ impl LivenessCheck {
 mod tests {
     use super::*;
 
-    /// The second at which the messages are given back, if the brokers list the consumer at these seconds.
+    /// Returns the second at which the messages are released. `is_listed` says whether the brokers list the consumer at
+    /// a given second.
     fn released_at(is_listed: impl Fn(u64) -> bool) -> Option<u64> {
         let mut liveness = LivenessCheck::new(Duration::ZERO, Duration::from_secs(20));
         (0..100).find(|second| {

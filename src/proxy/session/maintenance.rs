@@ -1,4 +1,4 @@
-//! What time does to sessions.
+//! Periodic session maintenance: lease renewal, heartbeats to brokers and session expiry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,19 +18,20 @@ use crate::proxy::brokers::{SHORT_TIMEOUT, command, decode_body};
 use crate::proxy::receipts::VisibilityChange;
 use crate::proxy::{Error, Shared, locked, metadata};
 
-/// How often sessions are looked at, unless leases are shorter than four times that.
+/// How often sessions are checked. A quarter of the lease time is used instead if that is shorter.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A client without an open stream is gone when it has missed two heartbeats.
+/// A client without an open stream counts as gone after this time, which is two missed heartbeats.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// Of leases that are due together, so many are changed at a time.
+/// The maximum number of concurrent visibility changes for one client's leases on one broker.
 const CONCURRENT_CHANGES_MAX: usize = 16;
 
-/// How long a poll waits for a check of its client's leases, and the pause after a check that has freed none.
+/// How long a poll waits for `drop_finished_leases`, and the minimum delay before another check if that one freed no
+/// lease.
 const LEASE_CHECK_TIME: Duration = Duration::from_secs(1);
 
-/// Runs until the Proxy stops.
+/// Maintains all sessions periodically until the Proxy stops.
 pub(in crate::proxy) async fn run_maintenance(shared: Arc<Shared>) {
     let pause = MAINTENANCE_INTERVAL.min(shared.options.lease_time / 4);
     while tokio::time::timeout(pause, shared.env.tasks.cancelled()).await.is_err() {
@@ -63,7 +64,7 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
             }
             LivenessStep::ReleaseMessages => {
                 drop(state);
-                // The attempt counts: the message may be what ended its consumer.
+                // This delivery counts as an attempt, because the message may have crashed its consumer.
                 return end_session(shared, session, VisibilityChange { suspend: false, ..VisibilityChange::RELEASE });
             }
         }
@@ -75,7 +76,7 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
     session.heartbeat_if_due(shared, now);
 }
 
-/// Asks the brokers of a consumer's messages whether another Proxy has registered it.
+/// Queries the brokers of a consumer's leased messages to learn whether another Proxy has registered the consumer.
 async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
     let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state().leases.brokers());
     let results = join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.id))).await;
@@ -85,21 +86,22 @@ async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
     }
 }
 
-/// None if the broker cannot say.
+/// Returns whether `broker` lists `client` as a member of `group`, or `None` if the broker is unreachable or busy.
 async fn is_registered(shared: &Shared, broker: &str, group: &str, client: &str) -> Option<bool> {
     let header = ConsumerGroupRequest { consumer_group: group };
     let request = command(request::GET_CONSUMER_LIST_BY_GROUP, |ext| header.encode(ext));
     let master = shared.routes.master(broker).await.ok()?;
     match shared.brokers.request_with_timeout(&master, request, SHORT_TIMEOUT).await.and_then(decode_body) {
         Ok(ConsumerIdList { consumer_id_list }) => Some(consumer_id_list.iter().any(|id| id == client)),
-        // A group without members is an error to a broker.
+        // A broker responds with an error if the group has no members.
         Err(Error::Broker { code, .. }) if code != response::SYSTEM_BUSY => Some(false),
         Err(_) => None,
     }
 }
 
-/// Forgets the messages that a consumer has finished through another Proxy, so that they count against no limit here.
-/// They show when the broker refuses to renew them.
+/// Drops the leases of messages that the consumer has finished through another Proxy, so that they no longer count
+/// against this Proxy's limits. It finds them by renewing the leases early, which the broker rejects for finished
+/// messages.
 pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session: &Arc<Session>) {
     let (options, now, before) = (&shared.options, shared.monotonic_now(), session.lease_count());
     let by_broker = {
@@ -125,7 +127,8 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
     }
 }
 
-/// Before the Proxy stops. The next one will not know what consumers hold, so they get their group's whole time for it.
+/// Extends all leases to their group's full consume timeout before the Proxy stops. The next Proxy will not know which
+/// messages the consumers hold, so it cannot renew them.
 pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
     for session in shared.sessions.all().into_iter().filter(|session| session.lease_count() > 0) {
         let Some(group) = session.profile().group else { continue };
@@ -135,7 +138,7 @@ pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
     }
 }
 
-/// Forgets a client, and makes this change to the messages that it still holds.
+/// Removes a client's session, and applies `change` to the messages that the client still holds.
 pub(in crate::proxy) fn end_session(shared: &Arc<Shared>, session: &Arc<Session>, change: VisibilityChange) {
     let (mut table, mut state) = (locked(&shared.sessions.table), session.state());
     if std::mem::replace(&mut state.has_ended, true) {
@@ -167,7 +170,7 @@ async fn change_leases(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<L
     }
 }
 
-/// When it fails the lease is due again, until it has run out.
+/// Applies a visibility change to one lease. After a failure, the lease becomes due again until it expires.
 async fn change_lease(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, change: VisibilityChange) {
     let is_held = || session.state().leases.contains(&lease);
     let (true, Ok(delivery)) = (is_held(), lease.delivery()) else { return };
@@ -176,7 +179,7 @@ async fn change_lease(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, 
         Ok(receipt) => session.state().leases.finish_change(&lease, &receipt, Some(expires_at)),
         Err(Error::Refused(Code::InvalidReceiptHandle, _)) if is_held() => session.release(&delivery),
         Err(error) => {
-            tracing::debug!(client = %session.id, %error, "the invisible time of a message was not changed");
+            tracing::debug!(client = %session.id, %error, "cannot change the invisible time of a message");
             session.state().leases.finish_change(&lease, &delivery.receipt, None);
         }
     }

@@ -1,13 +1,18 @@
-//! What the Proxy knows of a client while it is there.
+//! Sessions: the Proxy's state for each active gRPC client.
 //!
 //! ```text
-//! client <-- outlet <-- relay <--checks, questions of tools-- links: one connection to each of its brokers, for heartbeats and long polls
-//!                       leases: what a push consumer holds       upkeep: renews leases, repeats heartbeats, ends sessions
-//!                       absence: whether a consumer that is silent here calls another Proxy
+//! client <-- outbox <-- relay <-- transaction check-backs, admin queries <-- links <-- brokers
+//!
+//! links        one connection to each of the client's brokers, for heartbeats and long polls
+//! leases       the unacknowledged messages that a push consumer holds
+//! maintenance  renews leases, repeats heartbeats and ends sessions
+//! liveness     checks whether a consumer that is silent here is calling another Proxy
 //! ```
 //!
-//! Invariants: no call needs a session that was there before it; a session that ends gives back its leases and
-//! closes its links; a consumer keeps its leases while any Proxy hears from it.
+//! Invariants:
+//! - No call depends on a session that existed before the call.
+//! - A session that ends releases its leased messages and closes its links.
+//! - A consumer keeps its leases as long as it is in contact with any Proxy.
 
 mod leases;
 mod links;
@@ -30,13 +35,13 @@ use outbox::TelemetryOutbox;
 pub(super) use links::ClientProfile;
 pub(super) use maintenance::{drop_finished_leases, end_session, renew_before_shutdown, run_maintenance};
 
-/// The clients by their ids.
+/// All sessions, by client id.
 pub(super) struct Sessions {
     table: Mutex<HashMap<Arc<str>, Arc<Session>>>,
     limit: usize,
 }
 
-/// One client, over however many connections it calls.
+/// The state of one client, shared by all of its connections.
 pub(super) struct Session {
     id: Arc<str>,
     remote: SocketAddr,
@@ -47,31 +52,32 @@ pub(super) struct Session {
 #[derive(Default)]
 struct State {
     last_contact: Duration,
-    /// Telemetry streams and long polls that are open.
+    /// The number of open telemetry streams and long polls.
     open_streams: usize,
-    /// When one was last seen open.
+    /// When the session was last seen with an open stream.
     last_stream_seen: Duration,
-    /// One of them was broken off.
+    /// Whether a telemetry stream or long poll was aborted.
     has_aborted_stream: bool,
-    /// Its last stream was broken off, and it has not called since.
+    /// Whether the client was unregistered from its brokers, after an aborted stream or a silence, and has not called
+    /// since.
     has_left: bool,
-    /// While it is silent here and still holds messages.
+    /// The liveness check that runs while the client makes no calls to this Proxy but still holds messages.
     liveness: Option<liveness::LivenessCheck>,
     has_ended: bool,
     outboxes: Vec<Weak<TelemetryOutbox>>,
     pending_requests: Vec<relay::PendingRequest>,
     profile: ClientProfile,
     links: Vec<links::Link>,
-    /// When the brokers are told of the client next.
+    /// When the client's next heartbeat to its brokers is due.
     next_heartbeat: Duration,
     is_sending_heartbeat: bool,
     leases: leases::Leases,
-    /// Not before this time are the leases checked ahead of their renewal.
+    /// The earliest time at which `drop_finished_leases` may check the leases again.
     next_lease_check: Duration,
     round_robin: usize,
 }
 
-/// An open stream, which shows that its client is there.
+/// Counts a stream as open until the guard is dropped. An open stream shows that the client is still present.
 pub(super) struct StreamGuard<'s>(&'s Session);
 
 impl Sessions {
@@ -79,7 +85,7 @@ impl Sessions {
         Sessions { table: Mutex::default(), limit }
     }
 
-    /// The session of a client that calls, a new one if it has none.
+    /// Returns the session of a calling client, creating it if necessary, and records the contact.
     pub(super) fn get_or_create(
         &self,
         id: &str,
@@ -119,7 +125,7 @@ impl Session {
         self.state().has_ended
     }
 
-    /// One more than the last time.
+    /// Increments the session's round-robin counter and returns it.
     pub(super) fn next_round_robin(&self) -> usize {
         let mut state = self.state();
         state.round_robin = state.round_robin.wrapping_add(1);
@@ -131,7 +137,7 @@ impl Session {
         StreamGuard(self)
     }
 
-    /// From now on the client is told things there.
+    /// Creates the outbox of a new telemetry stream. Commands for the client go to this outbox from now on.
     pub(super) fn open_outbox(&self, account: &Arc<Account>) -> Arc<TelemetryOutbox> {
         let (outbox, mut state) = (Arc::new(TelemetryOutbox::new(account)), self.state());
         state.outboxes.retain(|outbox| outbox.strong_count() > 0);
@@ -145,14 +151,15 @@ impl Session {
         self.state().outbox().is_some()
     }
 
-    /// Keeps a message for the client until it says what became of it; `false` if the client is gone.
+    /// Tracks a delivered message until the client reports its outcome. Returns `false` if the session has ended.
     pub(super) fn lease(&self, delivery: &Delivery<'_>, delivered_via: SocketAddr, now: Duration) -> bool {
         let mut state = self.state();
         state.leases.add(delivery, delivered_via, now);
         !state.has_ended
     }
 
-    /// The client's telemetry was cut off, which shows that its own connection broke, also behind a load balancer.
+    /// Handles an aborted telemetry stream, which shows that the client's own connection broke, even behind a load
+    /// balancer.
     pub(super) fn on_connection_lost(&self, peer: SocketAddr, last_call: Duration, now: Duration) {
         self.state().leases.on_connection_lost(peer, last_call, now);
     }
@@ -171,7 +178,7 @@ impl State {
         (self.last_contact, self.has_left, self.liveness) = (now, false, None);
     }
 
-    /// Closes the links, by which the brokers forget that the client uses this Proxy.
+    /// Closes the links, which makes the brokers drop the client's registration through this Proxy.
     fn unregister(&mut self) {
         self.links.clear();
         (self.has_left, self.next_heartbeat) = (true, Duration::ZERO);
@@ -183,7 +190,8 @@ impl State {
 }
 
 impl StreamGuard<'_> {
-    /// The stream ends before its time. With the last one the links close, so that brokers keep no poll for nobody.
+    /// Marks the stream as aborted. When the session's last stream ends, its links are then closed, so that brokers
+    /// hold no polls for a departed client.
     pub(super) fn abort(self) {
         self.0.state().has_aborted_stream = true;
     }

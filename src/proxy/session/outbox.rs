@@ -1,4 +1,5 @@
-//! The way into a telemetry stream. Not a channel: an empty one takes a KiB, and nearly all of these stay empty.
+//! The queue of outgoing commands for a telemetry stream. It is not a channel because an empty channel takes 1 KiB, and
+//! nearly all of these queues stay empty.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -10,10 +11,11 @@ use super::Session;
 use crate::proxy::budget::Account;
 use crate::proxy::locked;
 
-/// Commands that wait for one client.
+/// The maximum number of commands queued for one client.
 const QUEUED_MAX: usize = 4_096;
 
-/// The stream owns it; its session only knows of it.
+/// The outgoing frames of one telemetry stream. The stream owns the outbox, and the session holds only a weak
+/// reference.
 pub(in crate::proxy) struct TelemetryOutbox {
     frames: Mutex<VecDeque<Bytes>>,
     account: Arc<Account>,
@@ -25,7 +27,7 @@ impl TelemetryOutbox {
         TelemetryOutbox { frames: Mutex::default(), account: Arc::clone(account), notify: Notify::new() }
     }
 
-    /// Whether there was room for it.
+    /// Queues a frame. Returns `false` if the queue is full or the memory budget is exhausted.
     pub(super) fn push(&self, frame: Vec<u8>) -> bool {
         let mut frames = locked(&self.frames);
         let (true, Ok(frame)) = (frames.len() < QUEUED_MAX, self.account.hold(frame)) else { return false };
@@ -34,7 +36,7 @@ impl TelemetryOutbox {
         true
     }
 
-    /// None when the session has ended. Nothing is lost when the future is dropped.
+    /// Waits for the next frame, or returns `None` once the session has ended. This method is cancel safe.
     pub(in crate::proxy) async fn next(&self, session: &Session) -> Option<Bytes> {
         while !session.has_ended() {
             if let Some(frame) = locked(&self.frames).pop_front() {

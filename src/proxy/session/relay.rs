@@ -1,4 +1,5 @@
-//! What brokers ask of a client, passed on over its telemetry: 39, 307, 309, 200073.
+//! Forwarding of broker requests to a gRPC client over its telemetry stream: CHECK_TRANSACTION_STATE (39),
+//! GET_CONSUMER_RUNNING_INFO (307), CONSUME_MESSAGE_DIRECTLY (309) and NOTIFY_UNSUBSCRIBE_LITE (200073).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,26 +15,26 @@ use crate::protocol::headers::client::ConsumerRunningInfoRequest;
 use crate::protocol::headers::lite::UnsubscribeLite;
 use crate::protocol::headers::transaction::CheckTransactionState;
 use crate::protocol::record::{BodyCrc, RecordView};
-use crate::proxy::api::{self, Code, TelemetryCommand, telemetry_command::Command as Told};
+use crate::proxy::api::{self, Code, TelemetryCommand, telemetry_command::Command as ClientCommand};
 use crate::proxy::brokers::command_with_body;
 use crate::proxy::grpc::frames::encode_frame;
 use crate::proxy::{Error, TransactionId, message};
 use crate::remoting::{Connection, ReplySlot, Request, Service};
 
-/// How long a client may take to answer (Java: `grpcProxyRelayRequestTimeoutInSeconds`).
+/// How long a client may take to respond (Java: `grpcProxyRelayRequestTimeoutInSeconds`).
 const CLIENT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Questions that wait for one client.
+/// The maximum number of broker requests that may await a response from one client.
 const PENDING_REQUESTS_MAX: usize = 16;
 
-/// The Proxy's end of one link.
+/// Handles the requests that a broker sends over one client's link.
 pub(super) struct TelemetryRelay {
     pub(super) session: Weak<Session>,
     pub(super) broker: Arc<str>,
     pub(super) clock: Arc<dyn Clock>,
 }
 
-/// A broker waits for what the client says; it gets an error when this is dropped.
+/// A broker request that awaits the client's response. If it is dropped first, the broker receives an error.
 pub(super) struct PendingRequest {
     nonce: String,
     reply: ReplySlot,
@@ -42,8 +43,8 @@ pub(super) struct PendingRequest {
 
 enum RelayAction {
     Respond(Command),
-    Notify(Told),
-    Query(Told),
+    Notify(ClientCommand),
+    Query(ClientCommand),
 }
 
 impl Service for TelemetryRelay {
@@ -58,7 +59,7 @@ impl Service for TelemetryRelay {
                 session.send_command(client_command, Some(PendingRequest { nonce, reply, deadline }));
             }
             Err(error) => {
-                tracing::warn!(broker = %self.broker, code = command.code, %error, "not passed on to the client")
+                tracing::warn!(broker = %self.broker, code = command.code, %error, "cannot decode a broker's request; it was not forwarded to the client")
             }
         }
     }
@@ -84,17 +85,17 @@ impl TelemetryRelay {
                     message: Some(decode_message(command)?),
                     transaction_id: id.to_string(),
                 };
-                RelayAction::Notify(Told::RecoverOrphanedTransactionCommand(check))
+                RelayAction::Notify(ClientCommand::RecoverOrphanedTransactionCommand(check))
             }
             request::NOTIFY_UNSUBSCRIBE_LITE => {
                 let lite_topic =
                     UnsubscribeLite::decode(&command.ext).map_err(Error::malformed_response)?.lite_topic.to_owned();
-                RelayAction::Notify(Told::NotifyUnsubscribeLiteCommand(api::NotifyUnsubscribeLiteCommand {
+                RelayAction::Notify(ClientCommand::NotifyUnsubscribeLiteCommand(api::NotifyUnsubscribeLiteCommand {
                     lite_topic,
                 }))
             }
             request::CONSUME_MESSAGE_DIRECTLY => {
-                RelayAction::Query(Told::VerifyMessageCommand(api::VerifyMessageCommand {
+                RelayAction::Query(ClientCommand::VerifyMessageCommand(api::VerifyMessageCommand {
                     nonce,
                     message: Some(decode_message(command)?),
                 }))
@@ -102,9 +103,9 @@ impl TelemetryRelay {
             request::GET_CONSUMER_RUNNING_INFO => {
                 match ConsumerRunningInfoRequest::decode(&command.ext).map_err(Error::malformed_response)?.jstack_enable
                 {
-                    true => RelayAction::Query(Told::PrintThreadStackTraceCommand(api::PrintThreadStackTraceCommand {
-                        nonce,
-                    })),
+                    true => RelayAction::Query(ClientCommand::PrintThreadStackTraceCommand(
+                        api::PrintThreadStackTraceCommand { nonce },
+                    )),
                     false => RelayAction::Respond(session.running_info(None)),
                 }
             }
@@ -114,13 +115,13 @@ impl TelemetryRelay {
 }
 
 impl Session {
-    /// Passes the client's answer to the broker that waits for it.
+    /// Forwards the client's response to the broker that is waiting for it.
     pub(in crate::proxy) fn on_client_response(&self, telemetry: &TelemetryCommand) {
         let (nonce, response) = match &telemetry.command {
-            Some(Told::ThreadStackTrace(trace)) => {
+            Some(ClientCommand::ThreadStackTrace(trace)) => {
                 (&trace.nonce, self.running_info(trace.thread_stack_trace.as_deref()))
             }
-            Some(Told::VerifyMessageResult(verified)) => {
+            Some(ClientCommand::VerifyMessageResult(verified)) => {
                 let status = telemetry.status.clone().unwrap_or_default();
                 let result = if status.code() == Code::Ok { "CR_SUCCESS" } else { "CR_LATER" };
                 (
@@ -136,17 +137,18 @@ impl Session {
         }
     }
 
-    /// What does not fit is left out: brokers repeat their checks, and tools get an error.
-    fn send_command(&self, client_command: Told, pending: Option<PendingRequest>) {
+    /// Queues a command for the client. It is dropped if the outbox is full: brokers repeat their transaction
+    /// check-backs, and admin tools receive an error.
+    fn send_command(&self, client_command: ClientCommand, pending: Option<PendingRequest>) {
         let frame = encode_frame(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(client_command) });
         let mut state = self.state();
-        let is_queued = state.outbox().is_some_and(|outlet| outlet.push(frame));
+        let is_queued = state.outbox().is_some_and(|outbox| outbox.push(frame));
         if is_queued && state.pending_requests.len() < PENDING_REQUESTS_MAX {
             state.pending_requests.extend(pending);
         }
     }
 
-    /// Java: `ConsumerRunningInfo`, with the properties that `mqadmin consumerStatus` cannot do without.
+    /// Builds Java's `ConsumerRunningInfo`, with only the properties that `mqadmin consumerStatus` requires.
     fn running_info(&self, stack: Option<&str>) -> Command {
         let properties = json!({ "PROP_CONSUME_TYPE": "CONSUME_POP", "PROP_CONSUMER_START_TIMESTAMP": "0" });
         let info = json!({ "properties": properties, "subscriptionSet": self.profile().topics, "jstack": stack });

@@ -1,4 +1,4 @@
-//! Requests of this end to its peer, with and without an answer.
+//! Requests that this side of a connection sends to its peer, with or without a response.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::remoting::weight::frame_length_max;
 use crate::remoting::{CallError, CloseReason, PushError};
 
 impl Connection {
-    /// Sends a request that wants no answer (Java: `invokeOneway`). Never blocks; the opaque and the oneway flag are set here.
+    /// Sends a oneway request (Java: `invokeOneway`). Never blocks; the opaque and the oneway flag are set here.
     ///
     /// # Errors
-    /// When the connection is closed or its outbox has no room; the command is dropped then.
+    /// The connection is closed or its outbox is full; the command is dropped.
     pub fn push(&self, mut command: Command) -> Result<(), PushError> {
         command.flag = FLAG_ONEWAY;
         set_version_and_language(&mut command);
@@ -27,16 +27,18 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends a request and waits for its answer (Java: `invokeSync`). The opaque is set here; dropping the future forgets the answer.
+    /// Sends a request and waits for its response (Java: `invokeSync`). The opaque is set here; dropping the future
+    /// discards the response.
     ///
     /// # Errors
-    /// See [`CallError`]; every call ends, at the latest after `timeout`.
+    /// See [`CallError`]; every call completes within `timeout`.
     pub async fn call(&self, command: Command, timeout: Duration) -> Result<Command, CallError> {
         let response = self.begin_call(command, timeout)?;
         response.await
     }
 
-    /// The same, sent at once. What waits for the answer has no room for the request, which counts where thousands wait.
+    /// Like `call`, but queues the request immediately. The returned future does not store the request, which saves
+    /// memory when thousands of calls are waiting.
     pub(crate) fn begin_call(
         &self,
         mut command: Command,

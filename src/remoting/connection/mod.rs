@@ -1,5 +1,5 @@
-//! The part of a connection that everybody may hold: its handle, what waits to be written, who waits for an answer.
-//! The requests that this end makes are in `asking`.
+//! The shared state of a connection: its handle, its outbox of commands to write, and the calls that await a response.
+//! Outgoing requests are in `calls`.
 
 mod calls;
 mod read_permit;
@@ -25,7 +25,7 @@ use crate::protocol::command::Command;
 
 pub(crate) use read_permit::{OutboundCharge, ReadPermit};
 
-/// Answers for which there is room at once.
+/// Maximum number of additional outbox slots to preallocate for responses.
 const RESPONSES_RESERVED_MAX: usize = 63;
 
 /// Identity of a connection, unique while the process lives; never used again after the connection closed.
@@ -46,7 +46,7 @@ struct Shared {
     local: SocketAddr,
     transport: Arc<Transport>,
     counters: Arc<Counters>,
-    /// Requests handed to the service and not answered yet.
+    /// The number of requests passed to the service that have no response yet.
     inflight: AtomicU32,
     activity: Activity,
     outbox: Mutex<Outbox>,
@@ -57,61 +57,61 @@ struct Outbox {
     commands: VecDeque<Outgoing>,
     /// Bytes of `commands` and of what the task has taken and not written yet.
     bytes: usize,
-    /// At most so many of them came without being asked whether there is room: reads for the peer wait for it ([`ReadThrottle`]), and what they bring
-    /// is no sign of one that is slow.
+    /// Upper bound on the queued bytes that bypassed [`ReadThrottle`]. Only these indicate a slow peer, because
+    /// throttled reads already wait for it.
     unthrottled_bytes: usize,
     /// Set once; the task ends with this reason.
     closing: Option<CloseReason>,
-    /// No more requests are read; the task ends when all answers are written.
+    /// No more requests are read; the task ends when all responses are written.
     draining: bool,
     /// The task has ended; nothing is accepted any more.
     closed: bool,
     parked: Option<ParkedTask>,
-    /// The task leaves it here while it sleeps. Boxed, as local connections have none.
+    /// The socket, stored here while the task is parked. Boxed, because local connections have none.
     socket: Option<Box<BufferedSocket>>,
     throttle: ReadThrottle,
     calls: HashMap<i32, oneshot::Sender<Result<Command, CallError>>>,
     next_opaque: i32,
 }
 
-/// A connection's task that waits, and for what besides its socket.
+/// A parked connection task, and the events besides socket readiness that wake it.
 struct ParkedTask {
     waker: Waker,
-    /// New commands to write.
+    /// Wake when there are new commands to write.
     wake_on_commands: bool,
-    /// Room for requests (or, draining, the last answer).
+    /// Wake when there is capacity for more requests or, while draining, when the last request ends.
     wake_on_capacity: bool,
 }
 
-/// Who writes an answer.
+/// The party that writes a response to the socket.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {
     /// The connection's task, which is woken.
     Task,
-    /// Whoever answers, a little later.
+    /// The responder, shortly afterwards.
     Responder,
 }
 
-/// What the task finds when it looks into the outbox.
+/// The work that the connection's task takes from the outbox.
 pub(super) struct OutboxWork {
     pub(super) commands: VecDeque<Outgoing>,
     pub(super) queued_bytes: usize,
     pub(super) closing: Option<CloseReason>,
     pub(super) draining: bool,
-    /// Draining, and nothing is left to answer or to write.
+    /// Whether the connection is draining and has no requests in flight and nothing to write.
     pub(super) drained: bool,
-    /// Reads for the peer whose turn it is; they are told when the outbox is free.
+    /// Store reads that may now begin; the task notifies them after unlocking the outbox.
     pub(super) granted_reads: Vec<oneshot::Sender<()>>,
 }
 
-/// Why the task goes to sleep.
+/// The state and wakeup conditions with which the task parks.
 #[derive(Clone, Copy)]
 pub(super) struct ParkRequest {
     pub(super) wake_on_commands: bool,
     pub(super) wake_on_capacity: bool,
     /// The draining flag the task has acted on.
     pub(super) draining: bool,
-    /// Bytes written since the last turn.
+    /// Bytes written since the task last took work from the outbox.
     pub(super) written: usize,
 }
 
@@ -137,7 +137,7 @@ impl Connection {
         }
     }
 
-    /// Its identity.
+    /// Returns the connection's id.
     #[must_use]
     pub fn id(&self) -> ConnectionId {
         self.shared.id
@@ -162,7 +162,7 @@ impl Connection {
         outbox.closed || outbox.closing.is_some()
     }
 
-    /// Requests of the peer that are not answered yet.
+    /// Returns the number of the peer's requests that have no response yet.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.shared.inflight.load(Ordering::SeqCst) as usize
@@ -174,7 +174,7 @@ impl Connection {
         self.shared.transport.request_share()
     }
 
-    /// Closes the connection; answers that are not written yet are lost.
+    /// Closes the connection; responses that are not written yet are lost.
     pub fn close(&self, reason: &'static str) {
         tracing::info!(remote = %self.remote(), local = %self.local(), reason, "connection closed by its owner");
         self.close_with_reason(CloseReason::Asked);
@@ -190,14 +190,14 @@ impl Connection {
         outbox.unthrottled_bytes += if is_throttled { 0 } else { bytes };
         self.shared.transport.outbound.acquire(bytes);
         if outbox.commands.capacity() == 0 {
-            // The answers of one batch come together; a list that grows with each would be moved several times.
+            // The responses of a batch arrive together, so preallocate to avoid repeated reallocation.
             outbox.commands.reserve(1 + self.in_flight().min(RESPONSES_RESERVED_MAX));
         }
         outbox.commands.push_back(command);
     }
 }
 
-/// For the connection's task, the sweep and reply slots.
+/// Methods for the connection's task, the timeout sweep and reply slots.
 impl Connection {
     pub(super) fn activity(&self) -> &Activity {
         &self.shared.activity
@@ -211,17 +211,16 @@ impl Connection {
         &self.shared.transport
     }
 
-    /// Its port's part of the bytes of partial frames.
+    /// Returns this port's share of the budget for partially received frames.
     pub(super) fn partial_budget(&self) -> PortBudget<'_> {
         PortBudget { budget: &self.shared.transport.partial, port_used: &self.shared.counters.partial }
     }
 
-    /// Takes the address of a PROXY header; only the first one counts.
+    /// Sets the source address from a PROXY header; later calls are ignored.
     pub(super) fn set_proxied(&self, source: SocketAddr) {
         let _ = self.shared.proxied.set(source);
     }
 
-    /// Whether requests of the peer are not answered yet.
     pub(super) fn has_requests_in_flight(&self) -> bool {
         self.in_flight() > 0
     }
@@ -235,8 +234,8 @@ impl Connection {
         self.shared.transport.requests.acquire(bytes);
     }
 
-    /// Ends a request with its answer (`None`: oneway). The request stops being in flight under the lock that enqueues its
-    /// answer, so a draining task never sees neither of them.
+    /// Ends a request and queues its response (`None` for oneway). Both happen under one lock, so a draining task
+    /// always sees either the request in flight or its response.
     pub(super) fn end_request(&self, bytes: usize, response: Option<Outgoing>, is_throttled: bool, writer: Writer) {
         self.shared.transport.requests.release(bytes);
         let mut outbox = self.outbox();
@@ -263,8 +262,9 @@ impl Connection {
         }
     }
 
-    /// Writes from here what waits for the peer, while the connection's task sleeps and would do nothing else; leaves it to the task otherwise, and
-    /// also what the socket does not take now. Others wait for the outbox meanwhile, so this is for few answers at a time.
+    /// Writes the queued commands on the caller's thread if the connection's task is parked and idle. Otherwise, and
+    /// for anything that the socket does not accept now, wakes the task. The outbox stays locked during the write, so
+    /// use this only for a few responses at a time.
     pub(super) fn write_inline(&self) {
         let mut outbox = self.outbox();
         let Outbox { commands, parked, socket, closing, throttle, .. } = &mut *outbox;
@@ -281,12 +281,12 @@ impl Connection {
         wake_to_write(outbox);
     }
 
-    /// The connection's task is to write what waits for the peer.
+    /// Wakes the connection's task to write the queued commands.
     pub(super) fn wake_writer(&self) {
         wake_to_write(self.outbox());
     }
 
-    /// An answer cannot be refused as a push is, so a peer that does not take its answers is closed.
+    /// Whether the peer must be closed for not reading its responses. Unlike a push, a response cannot be refused.
     fn is_slow_peer(&self, outbox: &Outbox) -> bool {
         let transport = &self.shared.transport;
         let limits = transport.limits();
@@ -295,14 +295,14 @@ impl Connection {
             || (is_stalled && outbox.bytes > limits.outbox_pause_bytes && transport.outbound.is_exhausted())
     }
 
-    /// Whether another answer may be read for the peer without waiting; it counts among the reads for it then.
+    /// Begins a store read for the peer if the throttle allows it without waiting. Returns whether it did.
     pub(super) fn try_begin_read(&self) -> bool {
         let mut outbox = self.outbox();
         let (queued, limits) = (outbox.bytes, self.read_limits());
         !outbox.closed && outbox.throttle.try_begin(queued, limits)
     }
 
-    /// Waits until the peer has taken so much of its answers that another one may be read for it; `false` when it has gone.
+    /// Waits until the throttle allows another store read for the peer. Returns `false` if the peer has disconnected.
     pub(super) async fn begin_read(&self) -> bool {
         let grant = {
             let mut outbox = self.outbox();
@@ -311,7 +311,7 @@ impl Connection {
             }
             let (queued, limits) = (outbox.bytes, self.read_limits());
             let Some(grant) = outbox.throttle.begin(queued, limits) else { return true };
-            // Its task looks after those who wait.
+            // Wake the connection's task, which grants waiting reads.
             let waker = outbox.wake_if(|_| true);
             drop(outbox);
             wake(waker);
@@ -325,7 +325,7 @@ impl Connection {
         ReadLimits { per_peer: transport.limits().outbox_pause_bytes, shared: &transport.outbound }
     }
 
-    /// Hands an answer to the call that waits for it; `false` when none does (it came too late).
+    /// Passes a response to its waiting call. Returns `false` if the call has already ended.
     pub(super) fn complete_call(&self, response: Command) -> bool {
         let waiting = self.outbox().calls.remove(&response.opaque);
         waiting.is_some_and(|sender| sender.send(Ok(response)).is_ok())
@@ -347,8 +347,8 @@ impl Connection {
         wake(waker);
     }
 
-    /// The task takes the socket if it had left it here, and, when it has written all it had, what there is to write; and it gives back the bytes it has
-    /// written since the last turn.
+    /// Called by the task on each iteration. Releases the `written` bytes, takes the socket back if it was parked here,
+    /// and takes the queued commands if all earlier ones have been written.
     pub(super) fn take_work(&self, written: usize, socket: &mut Option<Box<BufferedSocket>>) -> OutboxWork {
         let mut outbox = self.outbox();
         self.release_written(&mut outbox, written);
@@ -370,7 +370,8 @@ impl Connection {
         }
     }
 
-    /// The task goes to sleep and leaves the socket here, unless something it would be woken for has happened since its turn.
+    /// Parks the task and stores the socket in the outbox. Returns `false` without parking if a wakeup condition
+    /// already holds.
     pub(super) fn park(&self, waker: &Waker, park: ParkRequest, socket: &mut Option<Box<BufferedSocket>>) -> bool {
         let mut outbox = self.outbox();
         self.release_written(&mut outbox, park.written);
@@ -392,7 +393,7 @@ impl Connection {
         true
     }
 
-    /// Whether it is the turn of a read that waits. If others hold what it needs, the task is woken when they give it back.
+    /// Whether a waiting read may begin. If the shared budget is short, registers `waker` for when bytes are released.
     fn can_grant_read(&self, outbox: &Outbox, waker: &Waker) -> bool {
         let permission = || outbox.throttle.permission(outbox.bytes, self.read_limits());
         outbox.throttle.has_waiters()
@@ -401,13 +402,14 @@ impl Connection {
                 ReadPermission::WaitForPeer => false,
                 ReadPermission::WaitForOthers => {
                     self.shared.transport.outbound.register_waiter(self.id(), waker);
-                    // Bytes may have come back just before the waker was left.
+                    // Bytes may have been released just before the waker was registered.
                     permission() == ReadPermission::Granted
                 }
             }
     }
 
-    /// What the task of a local connection does in place of a turn and of going to sleep: it leaves its waker before it looks, so it misses nothing.
+    /// Combines `take_work` and `park` for a local connection. The waker is registered before the work is collected, so
+    /// no wakeup is missed.
     pub(super) fn poll_local(&self, taken: usize, take_commands: bool, waker: &Waker) -> OutboxWork {
         let mut outbox = self.outbox();
         self.release_written(&mut outbox, taken);
@@ -430,7 +432,8 @@ impl Connection {
         }
     }
 
-    /// The task has ended: everything that waits is told so. Returns the reason that counts.
+    /// Marks the connection as closed after its task has ended, and fails all waiting calls and reads. Returns the
+    /// first recorded close reason.
     pub(super) fn finish(&self, reason: CloseReason) -> CloseReason {
         let (reason, calls, commands, bytes, socket) = {
             let mut outbox = self.outbox();
@@ -445,7 +448,7 @@ impl Connection {
         self.shared.transport.outbound.release(bytes);
         drop((commands, socket));
         for sender in calls.into_values() {
-            // A caller that has gone away in this moment needs no answer.
+            // The caller may have just stopped waiting.
             let _ = sender.send(Err(CallError::Closed(reason)));
         }
         reason
@@ -453,7 +456,8 @@ impl Connection {
 }
 
 impl Outbox {
-    /// Own requests only; responses carry the peer's number. Wraps as Java's `AtomicInteger`.
+    /// Returns the opaque for the next outgoing request; responses echo the peer's. Wraps around like Java's
+    /// `AtomicInteger`.
     fn next_opaque(&mut self) -> i32 {
         self.next_opaque = self.next_opaque.wrapping_add(1);
         self.next_opaque
@@ -468,7 +472,7 @@ impl Outbox {
     }
 }
 
-/// Wakes after unlocking: the woken task needs the lock at once.
+/// Wakes the task after unlocking the outbox, because the task needs the lock immediately.
 fn wake_to_write(mut outbox: MutexGuard<'_, Outbox>) {
     let waker = outbox.wake_if(|parked| parked.wake_on_commands);
     drop(outbox);

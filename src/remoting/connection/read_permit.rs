@@ -1,18 +1,18 @@
 //! Backpressure for responses that are not read by the holder of their [`ReplySlot`](crate::remoting::ReplySlot).
 //!
 //! ```text
-//! ReadPermit: the peer has room --read--> Charge: the bytes that were read --dropped--> the response is in the outbox
+//! ReadPermit (an estimate) --read--> OutboundCharge (the bytes read) --dropped--> the response is in the outbox
 //! ```
 //!
 //! Both count against the peer's own limit and against `outbound_bytes`, as the read for a pull does.
 
 use super::{Connection, ConnectionId, wake};
 
-/// Room for one read for a peer.
+/// Permission for one store read for a peer.
 #[derive(Debug)]
 pub(crate) struct ReadPermit {
     connection: Connection,
-    /// What the read has brought.
+    /// The number of bytes read, once known.
     bytes_read: Option<usize>,
 }
 
@@ -24,12 +24,12 @@ pub(crate) struct OutboundCharge {
 }
 
 impl Connection {
-    /// A permit, if the peer has room now.
+    /// Returns a permit if one is available without waiting.
     pub(crate) fn try_permit(&self) -> Option<ReadPermit> {
         self.try_begin_read().then(|| ReadPermit { connection: self.clone(), bytes_read: None })
     }
 
-    /// Waits for a permit. `None` when the peer has gone.
+    /// Waits for a permit. Returns `None` if the peer has disconnected.
     pub(crate) async fn permit(&self) -> Option<ReadPermit> {
         self.begin_read().await.then(|| ReadPermit { connection: self.clone(), bytes_read: None })
     }
@@ -40,7 +40,7 @@ impl Connection {
         OutboundCharge { connection: self.clone(), bytes }
     }
 
-    /// Ends a read. `brought` is the size of its response, if it has one.
+    /// Ends a read. `bytes_read` is the size of its response, if it has one.
     pub(in crate::remoting) fn end_read(&self, bytes_read: Option<usize>) {
         self.outbox().throttle.end(bytes_read, &self.shared.transport.outbound);
         self.wake_waiting_reads();
@@ -60,8 +60,8 @@ impl ReadPermit {
         self.connection.id()
     }
 
-    /// Whether `outbound_bytes` still has room for it. Many permits are given at once by a small estimate, and the first
-    /// reads may use up what all of them were given.
+    /// Whether `outbound_bytes` still has capacity for this read. Many permits are granted at once on a small estimate,
+    /// so the first reads may use up the capacity of all of them.
     pub(crate) fn is_still_covered(&self) -> bool {
         let transport = &self.connection.shared.transport;
         let reserved = self.connection.outbox().throttle.reserved();

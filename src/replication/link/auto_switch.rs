@@ -1,5 +1,7 @@
-//! A TCP connection with a Java broker under a Controller. AutoSwitchHA has names, epochs and what is confirmed, as our dialect has, so only the frames
-//! are translated. It has no terms: a link counts for the one in which this side has made it.
+//! Replication link to a Java broker in Controller mode (AutoSwitchHA).
+//!
+//! Like the native protocol, AutoSwitchHA carries broker ids, epochs and the confirm offset, so only the frames need
+//! translating. It carries no terms: a link belongs to the term in which this side opened it.
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -13,31 +15,31 @@ use crate::protocol::raft::Term;
 use crate::replication::epochs::Epochs;
 use crate::replication::sender::{ControllerModeState, LogState};
 
-/// A Java slave stops for ever at a frame that does not fit into its buffer of 4 MiB.
+/// Maximum bytes per frame. A Java slave stalls permanently on a frame that does not fit into its 4 MiB buffer.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// What is read at a time at least.
+/// Minimum free space in the buffer for each read.
 const READ_BYTES: usize = 64 * 1024;
 
-/// So many epochs before the first one of a log are named as empty.
+/// Number of empty epochs that are announced to a Java slave before the log's first epoch.
 const EMPTY_EPOCHS: i32 = 64;
 
-/// Whether a slave begins with something else than our greeting; reads nothing.
+/// Returns whether the slave's first byte differs from that of the native hello. Consumes no input.
 pub async fn is_auto_switch_peer(stream: &Stream) -> bool {
     let mut first = [0];
     matches!(stream.peek(&mut first).await, Ok(1)) && first[0] != GREETING.to_be_bytes()[0]
 }
 
-/// Greets a Java master and waits for its epochs.
+/// Sends the hello to a Java master and waits for its epochs.
 ///
 /// # Errors
-/// [`LinkError`] when it says something else, or leaves.
+/// Returns [`LinkError`] if the master sends something else or disconnects.
 pub async fn handshake(
     stream: Stream,
     me: ControllerModeState,
     term: Term,
 ) -> Result<(Welcome, FrameSource, ReportSink), LinkError> {
-    // Where it takes requests is known from the Controller, and not read here.
+    // The master's request address comes from the Controller, so this value is never read.
     let leader_info = Some(LeaderInfo { term, requests: stream.remote() });
     let (reader, writer) = stream.into_split();
     let (mut reader, mut reports) = (Reader::new(reader), ReportSink { writer, bytes: Vec::new() });
@@ -72,14 +74,14 @@ impl Reader {
     }
 }
 
-/// Reports of a Java slave.
+/// Receives offset reports from a Java slave.
 pub struct ReportSource(Reader);
 
 impl ReportSource {
-    /// With the slave's first words.
+    /// Reads the slave's first frame and returns it with the source.
     ///
     /// # Errors
-    /// [`LinkError`] when they are no AutoSwitchHA.
+    /// Returns [`LinkError`] if the frame is not valid AutoSwitchHA.
     pub async fn open(reader: ReadHalf) -> Result<(SlaveFrame, ReportSource), LinkError> {
         let mut reader = Reader::new(reader);
         Ok((reader.next(SlaveFrame::decode).await?, ReportSource(reader)))
@@ -94,10 +96,10 @@ impl ReportSource {
     }
 }
 
-/// Frames for a Java slave.
+/// Sends frames to a Java slave.
 pub struct FrameSink {
     pub(super) sink: tcp::FrameSink,
-    /// None is added while a link lasts.
+    /// The log's epochs. No epoch is added during the lifetime of a link.
     epochs: Epochs,
     confirmed: PhysicalOffset,
     /// Where the last frame ended.
@@ -105,7 +107,7 @@ pub struct FrameSink {
 }
 
 impl FrameSink {
-    /// Its first frame is the answer to the slave's greeting.
+    /// Creates the sink and queues the response to the slave's hello as its first frame.
     #[must_use]
     pub fn new(writer: WriteHalf, log: &LogState) -> FrameSink {
         let mut sink = tcp::FrameSink::new(writer, Dialect::Java);
@@ -114,13 +116,14 @@ impl FrameSink {
         FrameSink { sink, epochs: Epochs::clone(&log.epochs), confirmed, next: None }
     }
 
-    /// A confirmation goes as a heartbeat.
+    /// Queues a frame. An update of the confirm offset is sent as a heartbeat.
     pub(super) fn put(&mut self, Frame { header, body }: Frame) {
         self.confirmed = self.confirmed.max(header.confirms().unwrap_or_default());
         let Some(at) = (if header.confirms().is_some() { self.next } else { Some(header.at) }) else { return };
         let end = end_of(at, &body);
         self.next = Some(end);
-        // Java notes the epoch of a heartbeat too, and never another one with the same start: it hears of none before its first byte.
+        // A Java slave also records the epoch of a heartbeat, and never replaces it with another that has the same
+        // start. So a new epoch is not announced before its first byte.
         let first = self.epochs.list().first().copied().filter(|first| first.start <= at);
         let epoch = self.epochs.newest_before(end).or(first).unwrap_or(Epoch { number: 0, start: PhysicalOffset(0) });
         self.sink
@@ -128,7 +131,8 @@ impl FrameSink {
     }
 }
 
-/// A Java slave without an epoch in common tries for ever. One that was master of an empty log has only an epoch that this log has replaced.
+/// Returns the epochs to announce to a Java slave, preceded by empty epochs at offset 0. A Java slave without a common
+/// epoch retries forever, and one that was master of an empty log has only an epoch that this log has since replaced.
 fn epochs_for_java(epochs: &Epochs) -> Vec<Epoch> {
     let first = epochs.list().first().filter(|first| first.start.0 == 0).map_or(0, |first| first.number);
     let empty =
@@ -136,10 +140,10 @@ fn epochs_for_java(epochs: &Epochs) -> Vec<Epoch> {
     empty.chain(epochs.list().iter().copied()).collect()
 }
 
-/// Frames of a Java master.
+/// Receives frames from a Java master.
 pub struct FrameSource {
     reader: Reader,
-    /// Of the bytes that have come, and what was handed on of that.
+    /// The master's confirm offset, limited to the bytes received. `forwarded` is the last value that was passed on.
     confirmed: PhysicalOffset,
     forwarded: PhysicalOffset,
 }
@@ -159,7 +163,7 @@ impl FrameSource {
     }
 }
 
-/// Reports for a Java master.
+/// Sends offset reports to a Java master.
 pub struct ReportSink {
     writer: WriteHalf,
     bytes: Vec<u8>,

@@ -1,4 +1,4 @@
-//! Two bounded queues between a leader and a follower of one process.
+//! In-process replication link: a pair of bounded channels between a leader and a follower.
 
 use std::fmt;
 
@@ -8,36 +8,36 @@ use super::{Frame, LinkError};
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
 use crate::protocol::ha::{Hello, Report, Welcome};
 
-/// Frames under way at a time; with 32 KiB each half a megabyte.
+/// Maximum number of frames in flight. At 32 KiB each, that is half a megabyte.
 const FRAMES_MAX: usize = 16;
 
-/// A follower of this process asks to be served.
+/// A connection request from a follower in this process.
 pub struct ConnectRequest {
-    /// Its greeting.
+    /// The follower's hello.
     pub hello: Hello,
-    /// Where the leader's side is expected.
+    /// Channel on which the leader returns the accepted link.
     pub reply: oneshot::Sender<AcceptedLink>,
 }
 
-/// Where followers of the same process find a leader.
+/// Handle through which followers in the same process connect to a leader.
 #[derive(Clone)]
 pub struct LocalLink(Sender<ConnectRequest>);
 
-/// Calls that may wait; a group has a handful of members.
+/// Maximum number of waiting connection requests. A group has only a handful of members.
 const CONNECT_REQUESTS_MAX: usize = 16;
 
 impl LocalLink {
-    /// A local link, and where its calls arrive.
+    /// Creates the handle and the receiver of its connection requests.
     #[must_use]
     pub fn new() -> (LocalLink, Receiver<ConnectRequest>) {
         let (requests, receiver) = mailbox::bounded(CONNECT_REQUESTS_MAX);
         (LocalLink(requests), receiver)
     }
 
-    /// Asks the leader behind it to serve a follower.
+    /// Connects a follower to the leader.
     ///
     /// # Errors
-    /// [`LinkError::PeerClosed`] when nobody leads there any more.
+    /// Returns [`LinkError::PeerClosed`] if the leader has stopped or rejects the follower.
     pub async fn connect(&self, hello: Hello) -> Result<AcceptedLink, LinkError> {
         let (reply, response) = oneshot::channel();
         self.0.send(ConnectRequest { hello, reply }).await.map_err(|_| LinkError::PeerClosed)?;
@@ -59,17 +59,17 @@ impl fmt::Debug for LocalLink {
     }
 }
 
-/// The follower's side of a link that stands.
+/// The follower's side of an established link.
 pub struct AcceptedLink {
-    /// The leader's greeting.
+    /// The leader's response to the hello.
     pub welcome: Welcome,
-    /// What the leader sends.
+    /// Frames from the leader.
     pub frames: FrameSource,
-    /// What the leader hears.
+    /// Offset reports to the leader.
     pub reports: ReportSink,
 }
 
-/// Both sides of a new link: the leader's, then the follower's.
+/// Creates a link and returns the leader's side and the follower's side.
 #[must_use]
 pub fn link() -> ((FrameSink, ReportSource), (FrameSource, ReportSink)) {
     let (frames, source) = mailbox::bounded(FRAMES_MAX);
@@ -78,7 +78,7 @@ pub fn link() -> ((FrameSink, ReportSource), (FrameSource, ReportSink)) {
     (leader, (FrameSource { frames: source }, ReportSink { reports }))
 }
 
-/// Reports that come: only the newest counts, so there is no queue.
+/// Receives the follower's offset reports. Only the newest one matters, so they are not queued.
 pub struct ReportSource {
     reports: watch::Receiver<Option<Report>>,
 }
@@ -94,7 +94,7 @@ impl ReportSource {
     }
 }
 
-/// Frames on their way.
+/// Sends frames to the follower.
 pub struct FrameSink {
     frames: Sender<Frame>,
     pending: Option<Frame>,
@@ -122,7 +122,7 @@ impl FrameSink {
     }
 }
 
-/// Frames that have come.
+/// Receives frames from the leader.
 pub struct FrameSource {
     frames: Receiver<Frame>,
 }
@@ -133,7 +133,7 @@ impl FrameSource {
     }
 }
 
-/// Where reports go.
+/// Sends offset reports to the leader.
 pub struct ReportSink {
     reports: watch::Sender<Option<Report>>,
 }

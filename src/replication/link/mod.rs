@@ -1,13 +1,14 @@
-//! Carriers of the same messages: a TCP connection, one in Java's AutoSwitchHA, or two queues between brokers of one process.
+//! Transports for replication: a TCP connection, a TCP connection using Java's AutoSwitchHA, or channels between
+//! brokers of one process. All carry the same messages.
 //!
 //! ```text
-//!   leader                                        follower
-//!   Reports  <-- [`Report`]  -- tcp | local --    ReportSink
-//!   Frames   --- [`Frame`]   -- tcp | local -->   FrameSource
+//!   leader                                          follower
+//!   ReportSource <-- Report -- tcp | local ---      ReportSink
+//!   FrameSink    --- Frame --- tcp | local -->      FrameSource
 //! ```
 //!
-//! What a local link carries is not copied: the bytes read from the leader's file are those the follower appends. Every operation
-//! that waits may be dropped and started again without losing anything, so a session waits for several at a time.
+//! A local link does not copy data: the follower appends the same buffer that was read from the leader's file.
+//! Receiving and flushing are cancellation safe, so a session can wait for several operations at once.
 
 pub mod auto_switch;
 pub mod local;
@@ -19,30 +20,30 @@ use bytes::Bytes;
 
 use crate::protocol::ha::{FrameError, Report, TransferHeader};
 
-/// A part of the log on its way; without bytes a heartbeat.
+/// A chunk of the log in transit. A frame with an empty body is a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// Where it belongs.
+    /// The chunk's epoch, offset and length.
     pub header: TransferHeader,
-    /// As many bytes as the head says.
+    /// The log bytes, whose length is given in the header.
     pub body: Bytes,
 }
 
-/// Why a link carries nothing any more.
+/// An error that ends a link.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// The other side closed it.
+    /// The peer closed the link.
     #[error("the other side closed the link")]
     PeerClosed,
-    /// The network did.
+    /// A network error occurred.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The other side sent nonsense.
+    /// The peer sent an invalid frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
 }
 
-/// Reports that reach a leader.
+/// The leader's receiver of offset reports.
 pub enum ReportSource {
     /// Over the network.
     Tcp(tcp::ReportSource),
@@ -53,10 +54,10 @@ pub enum ReportSource {
 }
 
 impl ReportSource {
-    /// The next report; waits for one.
+    /// Waits for the next report.
     ///
     /// # Errors
-    /// [`LinkError`] when none will come any more.
+    /// Returns [`LinkError`] if the link has ended.
     pub async fn next(&mut self) -> Result<Report, LinkError> {
         match self {
             ReportSource::Tcp(source) => source.next().await,
@@ -66,7 +67,7 @@ impl ReportSource {
     }
 }
 
-/// Frames that leave a leader, one at a time.
+/// The leader's sender of frames. It holds one frame at a time.
 pub enum FrameSink {
     /// Over the network.
     Tcp(tcp::FrameSink),
@@ -77,7 +78,7 @@ pub enum FrameSink {
 }
 
 impl FrameSink {
-    /// Whether the frame before has gone out.
+    /// Returns whether the previous frame has been sent completely.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         match self {
@@ -87,7 +88,7 @@ impl FrameSink {
         }
     }
 
-    /// Takes a frame; [`FrameSink::flush`] sends it.
+    /// Queues a frame, which [`FrameSink::flush`] then sends.
     pub fn put(&mut self, frame: Frame) {
         match self {
             FrameSink::Tcp(sink) => sink.put(frame),
@@ -96,10 +97,10 @@ impl FrameSink {
         }
     }
 
-    /// Sends what was taken.
+    /// Sends the queued frame.
     ///
     /// # Errors
-    /// [`LinkError`] when the link is gone.
+    /// Returns [`LinkError`] if the link has ended.
     pub async fn flush(&mut self) -> Result<(), LinkError> {
         match self {
             FrameSink::Tcp(sink) => sink.flush().await,
@@ -109,7 +110,7 @@ impl FrameSink {
     }
 }
 
-/// Frames that reach a follower.
+/// The follower's receiver of frames.
 pub enum FrameSource {
     /// Over the network.
     Tcp(tcp::FrameSource),
@@ -120,10 +121,10 @@ pub enum FrameSource {
 }
 
 impl FrameSource {
-    /// The next frame.
+    /// Waits for the next frame.
     ///
     /// # Errors
-    /// [`LinkError`] when none will come any more.
+    /// Returns [`LinkError`] if the link has ended.
     pub async fn next(&mut self) -> Result<Frame, LinkError> {
         match self {
             FrameSource::Tcp(source) => source.next().await,
@@ -133,7 +134,7 @@ impl FrameSource {
     }
 }
 
-/// Reports that leave a follower.
+/// The follower's sender of offset reports.
 pub enum ReportSink {
     /// Over the network.
     Tcp(tcp::ReportSink),
@@ -144,10 +145,11 @@ pub enum ReportSink {
 }
 
 impl ReportSink {
-    /// Sends a report. Reports are small and the leader reads them at once, so this is not interrupted by anything.
+    /// Sends a report. Reports are small and the leader reads them promptly, so callers await this without cancelling
+    /// it.
     ///
     /// # Errors
-    /// [`LinkError`] when the link is gone.
+    /// Returns [`LinkError`] if the link has ended.
     pub async fn send(&mut self, report: Report) -> Result<(), LinkError> {
         match self {
             ReportSink::Tcp(sink) => sink.send(report).await,

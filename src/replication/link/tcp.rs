@@ -15,25 +15,26 @@ use crate::protocol::ha::{
     WELCOME_TERM_BYTES, Welcome,
 };
 
-/// Room for reports: a leader reads many at a time.
+/// Buffer space for offset reports, so that a leader can read many at once.
 const REPORT_BUFFER_BYTES: usize = 1_024;
 
-/// What a follower reads at a time at least.
+/// Minimum free space in a follower's buffer for each read.
 const FRAME_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Bytes of Java's first report, and of our greeting up to where it can be told apart.
+/// Length of a Java slave's first report. This many bytes are also enough to recognize the native hello.
 const FIRST_BYTES: usize = 8;
 
-/// Where followers connect.
+/// The source of incoming follower connections.
 pub enum Listener {
-    /// A port of the broker alone.
+    /// A port that only this broker's replication uses.
     Port(TcpListener),
-    /// Somebody else accepts on the port, keeps what is for others, and hands the rest on with nothing read of it.
+    /// A shared port. Another task accepts the connections, keeps those for other protocols, and forwards the rest
+    /// unread.
     Forwarded(Receiver<Stream>),
 }
 
 impl Listener {
-    /// Accepts followers of `owner`; each has one of the places.
+    /// Returns an acceptor for the followers of `owner`. Each connection counts towards `connection_limit`.
     pub(in crate::replication) fn accept(self, owner: &Arc<str>, connection_limit: &Arc<ConnectionLimit>) -> Acceptor {
         match self {
             Listener::Port(port) => Acceptor::new(port, owner, connection_limit),
@@ -42,21 +43,21 @@ impl Listener {
     }
 }
 
-/// How a follower introduced itself.
+/// The first message that a follower sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowerHello {
-    /// A Java slave, by its first report.
+    /// The first offset report of a Java slave.
     Java(Report),
-    /// A broker of ours.
+    /// The hello of a mqcontainer broker.
     Native(Hello),
-    /// A broker of ours that is never to be elected.
+    /// The hello of a mqcontainer learner, which is never elected.
     Learner(Hello),
 }
 
-/// Waits for the follower's first words.
+/// Reads the follower's first message.
 ///
 /// # Errors
-/// [`LinkError`] when it says something else, or nothing and leaves.
+/// Returns [`LinkError`] if the message is invalid or the follower disconnects first.
 pub async fn read_hello(reader: &mut ReadHalf) -> Result<FollowerHello, LinkError> {
     let mut bytes = [0; HELLO_BYTES];
     reader.read_exact(&mut bytes[..FIRST_BYTES]).await.map_err(to_link_error)?;
@@ -73,21 +74,21 @@ pub async fn read_hello(reader: &mut ReadHalf) -> Result<FollowerHello, LinkErro
     Ok(if Hello::is_learner(&bytes) { FollowerHello::Learner(hello) } else { FollowerHello::Native(hello) })
 }
 
-/// How a leader answered a greeting.
+/// The leader's response to a hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HandshakeResponse {
-    /// A Java master took it for a report; the bytes begin its first frame.
+    /// A Java master treated the hello as an offset report. The bytes are the start of its first frame.
     Java(BytesMut),
-    /// A broker of ours.
+    /// The welcome of a mqcontainer broker.
     Native(Welcome),
 }
 
-/// Greets the leader and waits for its first words.
+/// Sends the hello to the leader and waits for its response.
 ///
 /// # Errors
-/// [`LinkError`] when the link ends before.
+/// Returns [`LinkError`] if the link ends first.
 pub async fn handshake(stream: &mut Stream, hello: &[u8]) -> Result<HandshakeResponse, LinkError> {
-    // In one write: a Java master takes the last eight bytes of what it reads at once for the offset to begin with.
+    // Use a single write, because a Java master takes the last eight bytes of one read as the start offset.
     stream.write_all(hello).await?;
     let mut header = [0; WELCOME_BYTES];
     stream.read_exact(&mut header[..4]).await.map_err(to_link_error)?;
@@ -115,7 +116,7 @@ fn to_link_error(error: io::Error) -> LinkError {
     if error.kind() == io::ErrorKind::UnexpectedEof { LinkError::PeerClosed } else { error.into() }
 }
 
-/// Reports from the network.
+/// Receives offset reports over TCP.
 pub struct ReportSource {
     reader: ReadHalf,
     dialect: Dialect,
@@ -123,7 +124,7 @@ pub struct ReportSource {
 }
 
 impl ReportSource {
-    /// What follows the introduction.
+    /// Creates the source for a connection whose hello has been read.
     #[must_use]
     pub fn new(reader: ReadHalf, dialect: Dialect) -> ReportSource {
         ReportSource { reader, dialect, buffer: BytesMut::new() }
@@ -131,7 +132,7 @@ impl ReportSource {
 
     pub(super) async fn next(&mut self) -> Result<Report, LinkError> {
         loop {
-            // Each is handed out, not only the last: each must be believable.
+            // Return every report, not only the newest, because each must be validated.
             if let Some(report) = Report::decode(self.dialect, &self.buffer) {
                 self.buffer.advance(self.dialect.report_bytes());
                 return Ok(report);
@@ -144,7 +145,7 @@ impl ReportSource {
     }
 }
 
-/// A frame on its way into the network.
+/// Sends frames over TCP, one at a time.
 pub struct FrameSink {
     writer: WriteHalf,
     dialect: Dialect,
@@ -154,7 +155,7 @@ pub struct FrameSink {
 }
 
 impl FrameSink {
-    /// After the greetings.
+    /// Creates the sink for a connection whose handshake is complete.
     #[must_use]
     pub fn new(writer: WriteHalf, dialect: Dialect) -> FrameSink {
         FrameSink { writer, dialect, header: Vec::new(), header_sent: 0, body: Bytes::new() }
@@ -172,7 +173,7 @@ impl FrameSink {
         });
     }
 
-    /// `encode` writes the head and returns the body.
+    /// Queues a frame. `encode` writes the header and returns the body.
     pub(super) fn put_with(&mut self, encode: impl FnOnce(&mut Vec<u8>) -> Bytes) {
         assert!(self.is_idle(), "one frame at a time");
         self.header.clear();
@@ -195,7 +196,7 @@ impl FrameSink {
     }
 }
 
-/// Frames from the network.
+/// Receives frames over TCP.
 pub struct FrameSource {
     reader: ReadHalf,
     dialect: Dialect,
@@ -203,7 +204,8 @@ pub struct FrameSource {
 }
 
 impl FrameSource {
-    /// What follows the greetings; `buffer` holds what was read of it already.
+    /// Creates the source for a connection whose handshake is complete. `buffer` holds frame bytes that were already
+    /// read.
     #[must_use]
     pub fn new(reader: ReadHalf, dialect: Dialect, buffer: BytesMut) -> FrameSource {
         FrameSource { reader, dialect, buffer }
@@ -221,7 +223,8 @@ impl FrameSource {
                 Some(header) => size + header.length - self.buffer.len(),
                 None => size,
             };
-            // The announced length is not allocated before bytes come: at most as much again as is there.
+            // Do not allocate the announced length before the bytes arrive: grow the buffer by at most its current
+            // size.
             self.buffer.reserve(missing.min(self.buffer.len()).max(FRAME_BUFFER_BYTES));
             if self.reader.read_buf(&mut self.buffer).await? == 0 {
                 return Err(LinkError::PeerClosed);
@@ -230,7 +233,7 @@ impl FrameSource {
     }
 }
 
-/// Reports into the network.
+/// Sends offset reports over TCP.
 pub struct ReportSink {
     writer: WriteHalf,
     dialect: Dialect,
@@ -238,7 +241,7 @@ pub struct ReportSink {
 }
 
 impl ReportSink {
-    /// After the greetings.
+    /// Creates the sink for a connection whose handshake is complete.
     #[must_use]
     pub fn new(writer: WriteHalf, dialect: Dialect) -> ReportSink {
         ReportSink { writer, dialect, bytes: Vec::new() }

@@ -1,12 +1,13 @@
-//! Messages in, places in the log out (Java: `CommitLog.asyncPutMessage`, `MessageExtEncoder`).
+//! Appending to the commit log: assigns offsets to a batch of messages and writes their records (Java:
+//! `CommitLog.asyncPutMessage`, `MessageExtEncoder`).
 //!
 //! ```text
 //! batch of Appends -> offsets assigned, records encoded -> one write per file -> Appended
-//!                                                            | failed: offsets taken back, bytes erased
+//!                                                            | failed: offsets released, bytes erased
 //! ```
 //!
-//! The write goes to the page cache and is made in the caller's task: a prototype measured that a hop to another thread
-//! costs more than the write itself.
+//! The write goes to the page cache and runs in the caller's task, because handing it to another thread was measured to
+//! cost more than the write itself.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,28 +31,29 @@ use crate::store::retention::admission::Admission;
 use crate::store::retention::disk_limits::Priority;
 use crate::store::shared::Shared;
 
-/// Bytes a record may have beyond `maxMessageSize`: head, topic and properties (Java: `MessageExtEncoder`).
+/// Bytes by which a record may exceed `maxMessageSize`, for its header, topic and properties (Java:
+/// `MessageExtEncoder`).
 const RECORD_OVERHEAD_MAX: usize = 64 * 1024;
 
-/// Bytes that were just written, for dispatch.
+/// A range of commit log bytes, held in memory until it is dispatched.
 pub(crate) struct Chunk {
     pub(crate) start: PhysicalOffset,
     pub(crate) bytes: Bytes,
-    /// The queues of its records, in order, as far as they are known: of ten thousand topics each look-up takes what it reads
-    /// from memory, not from the cache.
+    /// The queues of the records, in log order, where known. Saves dispatch a table lookup, which is a CPU cache miss
+    /// with ten thousand topics.
     pub(crate) assignments: VecDeque<QueueAssignment>,
-    /// Of those that dispatch need not read, in order.
+    /// Digests of the records that dispatch does not need to parse, in log order.
     pub(crate) digested: VecDeque<DigestedRecord>,
 }
 
 impl Chunk {
-    /// Bytes whose queues are to be looked up.
+    /// Creates a chunk without assignments or digests, so dispatch parses each record and looks up its queue.
     pub(crate) fn new(start: PhysicalOffset, bytes: Bytes) -> Chunk {
         Chunk { start, bytes, assignments: VecDeque::new(), digested: VecDeque::new() }
     }
 }
 
-/// What a record was given before it was written.
+/// The queue and queue offset that were assigned to a record before it was written.
 pub(crate) struct QueueAssignment {
     /// Where the record starts.
     pub(crate) position: PhysicalOffset,
@@ -59,7 +61,7 @@ pub(crate) struct QueueAssignment {
     pub(crate) offset: QueueOffset,
 }
 
-/// All that dispatch needs of a record beside its place.
+/// Everything that dispatch needs from a record, apart from its `QueueAssignment`.
 pub(crate) struct DigestedRecord {
     pub(crate) position: PhysicalOffset,
     pub(crate) size: i32,
@@ -67,38 +69,39 @@ pub(crate) struct DigestedRecord {
     pub(crate) digest: DispatchDigest,
 }
 
-/// What a batch became.
+/// The outcome of appending a batch.
 pub(crate) struct AppendOutcome {
     pub(crate) results: Vec<Result<Appended, AppendError>>,
-    /// What was written, in order.
+    /// The bytes that were written, in log order.
     pub(crate) chunks: SmallVec<[Chunk; 1]>,
-    /// Why not everything was.
+    /// The I/O error that kept part of the batch from being written.
     pub(crate) failure: Option<Error>,
-    /// End of the last record that lacks a sector.
+    /// End of the last record whose topic or properties are all zeros within a disk sector. Recovery could mistake such
+    /// a record for a torn write.
     pub(crate) zero_sector_end: Option<PhysicalOffset>,
 }
 
-/// The end of the log: the only place that writes it.
+/// The only writer of the commit log.
 pub(crate) struct Writer {
     shared: Arc<Shared>,
-    /// The file that is written, with its start.
+    /// The file being written, with its base offset.
     file: Option<(i64, Arc<dyn File>)>,
     buffer: BytesMut,
     end: PhysicalOffset,
-    /// A failed write may have left bytes here; they must go before anything is written again.
+    /// Start and length of a failed write that may have left bytes behind. They must be erased before the next write.
     failed_write: Option<(PhysicalOffset, usize)>,
-    /// Start of the newest file that is known to be there.
+    /// Base offset of the newest file that is known to exist.
     prepared: Option<i64>,
 }
 
-/// Records of one file that are encoded and not yet written.
+/// Records for one file that are encoded but not yet written.
 struct PendingWrite {
-    /// Where their results begin.
+    /// Index of the first of their results in `AppendOutcome::results`.
     first_result: usize,
-    /// Assigned numbers, to be taken back should the write fail.
+    /// The assigned queue offsets, which are released if the write fails.
     assignments: Vec<QueueAssignment>,
     digested: Vec<DigestedRecord>,
-    /// A record of the newest entry does.
+    /// Whether a record of the latest entry has topic or properties that are all zeros within a disk sector.
     has_zero_sector: bool,
 }
 
@@ -107,7 +110,7 @@ fn check_queue(record: &NewRecord<'_>) -> Result<(), AppendError> {
     if record.queue_id.0 < 0 { Err(AppendError::QueueInvalid(record.queue_id.0)) } else { Ok(()) }
 }
 
-/// Bytes of a record that is not too long.
+/// Returns the encoded size of a record, or an error if it exceeds a size limit.
 fn checked_size(record: &NewRecord<'_>, body_max: usize) -> Result<usize, AppendError> {
     if record.properties.len() > properties::LENGTH_MAX {
         return Err(AppendError::PropertiesTooLarge { size: record.properties.len() });
@@ -127,12 +130,12 @@ impl Writer {
         Writer { shared, file: None, buffer: BytesMut::new(), end, failed_write: None, prepared }
     }
 
-    /// The end of the log.
     pub(crate) fn end(&self) -> PhysicalOffset {
         self.end
     }
 
-    /// The file to make before it is needed: the one of the end, or from the middle of a file on the next.
+    /// Returns the base offset of the file to create in advance: the file that holds the log's end if it is missing, or
+    /// the next file once the current one is half full.
     pub(crate) fn file_to_preallocate(&self) -> Option<i64> {
         let base = self.shared.log.base_of(self.end);
         let exists = |base| self.prepared.is_some_and(|prepared| prepared >= base);
@@ -144,17 +147,17 @@ impl Writer {
         }
     }
 
-    /// The file that was written last, with its start.
+    /// Returns the most recently written file, with its base offset.
     pub(crate) fn file(&self) -> Option<(i64, &Arc<dyn File>)> {
         self.file.as_ref().map(|(base, file)| (*base, file))
     }
 
-    /// A file was made.
+    /// Records that the file at `base` has been created.
     pub(crate) fn prepared(&mut self, base: i64) {
         self.prepared = self.prepared.max(Some(base));
     }
 
-    /// Stores those of `count` entries that the disk has room for.
+    /// Appends `count` entries, rejecting those that are invalid or for which the disk has no space.
     pub(crate) fn append<'a>(
         &mut self,
         count: usize,
@@ -187,7 +190,7 @@ impl Writer {
                 self.write(&mut pending, &mut outcome, true);
             }
             if outcome.failure.is_some() {
-                // The true reason is filled in below, for all that were not written.
+                // A placeholder, replaced below with the real error for every entry that was not written.
                 outcome.results.push(Err(AppendError::NotWritable));
                 continue;
             }
@@ -214,7 +217,7 @@ impl Writer {
         outcome
     }
 
-    /// Takes the memory that a batch needs at once.
+    /// Reserves all the memory that a batch needs in one step.
     fn begin_batch<'a>(&mut self, entries: impl Iterator<Item = Entry<'a>>) -> PendingWrite {
         let (mut bytes, mut records) = (0, 0);
         for entry in entries {
@@ -223,7 +226,7 @@ impl Writer {
                 records += 1;
             });
         }
-        // So that the memory of the last write, which is still in the cache, can be used again.
+        // Releases the previous write's buffer so that it can be reused while it is still in the CPU cache.
         self.shared.log.tail_cache.clear();
         self.buffer.reserve(bytes);
         PendingWrite {
@@ -234,7 +237,7 @@ impl Writer {
         }
     }
 
-    /// Bytes of all records of an entry, if it may be stored.
+    /// Validates an entry and returns the total size of its records.
     fn check(&self, entry: &Entry<'_>, body_max: usize) -> Result<usize, AppendError> {
         let mut size = 0;
         match entry {
@@ -261,7 +264,7 @@ impl Writer {
         }
     }
 
-    /// Where the next byte goes.
+    /// Returns the physical offset of the next byte to be encoded.
     fn position(&self) -> PhysicalOffset {
         self.end + i64::try_from(self.buffer.len()).unwrap_or(0)
     }
@@ -272,7 +275,7 @@ impl Writer {
         self.shared.log.base_of(position) + self.shared.log.segment_bytes() - position.0
     }
 
-    /// Whether a record fits, with the blank that must follow the last one.
+    /// Returns whether `size` bytes fit into the current file, leaving space for the end-of-file blank marker.
     fn fits(&self, size: usize) -> bool {
         i64::try_from(size + BLANK_SIZE).is_ok_and(|size| size <= self.remaining_in_file())
     }
@@ -331,7 +334,7 @@ impl Writer {
         Appended { queue_offset: first, physical, end: self.position(), store_time }
     }
 
-    /// Of the record that was encoded last.
+    /// Builds the `DigestedRecord` for the record that was just encoded at `position`.
     fn digest_last_record(
         &self,
         position: PhysicalOffset,
@@ -343,7 +346,7 @@ impl Writer {
         DigestedRecord { position, size, store_time, digest }
     }
 
-    /// Encodes one record behind the others.
+    /// Encodes one record at the end of the buffer.
     fn encode_record(
         &mut self,
         (record, crc): (&NewRecord<'_>, u32),
@@ -362,7 +365,7 @@ impl Writer {
         );
     }
 
-    /// Writes the draft; with `rolls` the file is full and the log goes on in the next one.
+    /// Writes the buffered records. With `rolls_file`, the file is full and the log continues in the next one.
     fn write(&mut self, pending: &mut PendingWrite, outcome: &mut AppendOutcome, rolls_file: bool) {
         if self.buffer.is_empty() {
             return;
@@ -386,14 +389,16 @@ impl Writer {
         pending.first_result = outcome.results.len();
     }
 
-    /// Writes at the end of the log, which moves on only when all of it was written; with `rolls` to the next file.
+    /// Writes at the end of the log, and advances the end only if the whole write succeeds. With `rolls_file`, the end
+    /// moves to the start of the next file.
     fn write_at_end(&mut self, bytes: &[u8], rolls_file: bool) -> Result<(), Error> {
         let start = self.end;
         if let Err(error) = self.write_bytes(start, bytes) {
             self.failed_write = Some((start, bytes.len()));
-            // Tried at once; while it does not work, nothing is written.
+            // Erase the partial write now. If that fails, each later append retries it and writes nothing until it
+            // succeeds.
             if let Err(error) = self.erase_failed_write() {
-                tracing::warn!(%error, "bytes of a failed write are still in the log file");
+                tracing::warn!(%error, "cannot erase a failed write from the commit log; appends are rejected until erasing succeeds");
             }
             return Err(error);
         }
@@ -404,20 +409,20 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes records of a master.
+    /// Writes records replicated from the master.
     pub(crate) fn append_replicated(&mut self, chunk: &ReplicatedChunk) -> Result<(), Error> {
-        assert_eq!(chunk.start, self.end, "a copy has no holes");
+        assert_eq!(chunk.start, self.end, "replicated bytes must start at the end of the log");
         self.erase_failed_write()?;
         self.write_at_end(&chunk.bytes, chunk.ends_file)
     }
 
-    /// The log was cut back; what stood behind its end is erased.
+    /// Resets the writer after the log was truncated to `end`. The bytes after `end` have already been erased.
     pub(crate) fn truncate(&mut self, end: PhysicalOffset) {
         *self = Writer::new(Arc::clone(&self.shared), end);
     }
 
-    /// A log without a byte begins at the start of another file. One that was made for its old beginning goes, or it would
-    /// stand before a hole.
+    /// Moves the start of an empty log to `start`, a file boundary. A file created for the old start is deleted,
+    /// because it would leave a gap in the file sequence.
     pub(crate) fn begin_at(&mut self, start: PhysicalOffset) -> Result<(), Error> {
         self.erase_failed_write()?;
         self.shared.log.remove(self.shared.log.base_of(self.end))?;
@@ -449,8 +454,8 @@ impl Writer {
         Ok(file)
     }
 
-    /// A failed write may have stored complete records that nobody was told of; after a crash they would come to life
-    /// among later ones.
+    /// Zeroes the bytes of a failed write. They may contain complete records that were never acknowledged, which
+    /// recovery would otherwise accept along with later records.
     fn erase_failed_write(&mut self) -> Result<(), Error> {
         let Some((start, len)) = self.failed_write else { return Ok(()) };
         let base = self.shared.log.base_of(start);

@@ -1,8 +1,9 @@
-//! The file `durable`: up to here the log is synced, if not further.
+//! The `durable` file, which stores a lower bound of the fsynced part of the commit log.
 //!
-//! After a loss of power recovery takes a record without a byte in some sector for one that was never written as a whole. A client may have
-//! sent it so. A sync that makes such a record durable therefore writes down how far it went before anybody is answered, and others do it now and
-//! then, so that damage in what was durable is not taken for a torn end either.
+//! After a power loss, recovery treats a record with an all-zero sector as a torn write. But a client may have sent
+//! those zeros. An fsync that covers such a record therefore saves its end offset here before any producer is
+//! acknowledged. Other fsyncs save the offset periodically, so that corruption in durable data is not mistaken for a
+//! torn tail either.
 
 use std::path::{Path, PathBuf};
 
@@ -11,21 +12,21 @@ use crate::env::Disk;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::error::Error;
 
-/// So often, at least.
+/// The offset is saved at least once per this many fsynced bytes.
 pub(super) const SAVE_INTERVAL_BYTES: i64 = 64 << 20;
 
 pub(crate) fn path(store: &StoreOptions) -> PathBuf {
     store.root.join("durable")
 }
 
-/// Writes it down, durably.
+/// Saves the offset durably.
 pub(crate) fn save(disk: &dyn Disk, path: &Path, position: PhysicalOffset) -> Result<(), Error> {
     let position = position.0.to_be_bytes();
     let content = [&position[..], &crc32fast::hash(&position).to_be_bytes()].concat();
     disk.replace(path, &content, None).map_err(Error::io("write", path))
 }
 
-/// What was written down; the beginning when there is nothing, or nothing whole.
+/// Returns the saved offset, or 0 if the file is missing or corrupt.
 pub(crate) fn load(disk: &dyn Disk, path: &Path) -> Result<PhysicalOffset, Error> {
     if !disk.exists(path) {
         return Ok(PhysicalOffset(0));
@@ -36,7 +37,7 @@ pub(crate) fn load(disk: &dyn Disk, path: &Path) -> Result<PhysicalOffset, Error
     Ok(PhysicalOffset(if is_valid { i64::from_be_bytes(*position) } else { 0 }))
 }
 
-/// The log ends at `end` now: what is written behind it is not durable.
+/// Lowers the saved offset to `end` after a truncation, because new writes after `end` are not durable yet.
 pub(crate) fn lower(disk: &dyn Disk, path: &Path, end: PhysicalOffset) -> Result<(), Error> {
     if load(disk, path)? > end { save(disk, path, end) } else { Ok(()) }
 }

@@ -1,13 +1,13 @@
-//! When the log is synced, and how far it may be relied on. Pure.
+//! The flush policy of the commit log: decides when to fsync and tracks the confirmed offset. Does no I/O.
 //!
 //! ```text
 //!   dispatched <= confirmed <= written          flushed <= written
 //!   SYNC_FLUSH: confirmed = flushed             ASYNC_FLUSH: confirmed = written
-//!   a member of a DLedger group: no more than what its group has committed
+//!   in a DLedger group: confirmed is also limited to what the group has committed
 //! ```
 //!
-//! One sync runs at a time. What is appended meanwhile waits for the next one, so the batch grows with the load
-//! and with the time the device takes (group commit).
+//! One fsync runs at a time. Appends made in the meantime wait for the next one, so the batch grows with the load and
+//! with the device's latency (group commit).
 
 use super::durable_offset::SAVE_INTERVAL_BYTES;
 use crate::config::{Flush as Policy, FlushDiskType};
@@ -15,41 +15,42 @@ use crate::protocol::ids::{Moment, PhysicalOffset, millis};
 
 /// Java counts dirty bytes in pages.
 const PAGE_BYTES: i64 = 4096;
-/// So much is synced without waiting for the interval. While the 60 MiB that a busy broker would gather in it are written, all who write
-/// to the device wait.
+/// This many dirty bytes trigger an fsync before the interval ends. A busy broker would otherwise accumulate 60 MiB,
+/// and writing that much at once stalls all writers on the device.
 const DIRTY_BYTES_MAX: i64 = 8 << 20;
 
-/// What a group has agreed on, for a log that belongs to one.
+/// The commit progress of a log that belongs to a replication group.
 #[derive(Clone, Copy, Debug)]
 struct CommitState {
-    /// No leader of the group will ever have other bytes below.
+    /// The commit offset. Every future leader of the group has the same bytes below it.
     committed: PhysicalOffset,
-    /// What may be shown: all that is committed, and what was shown already when the store was opened. A directory that a master or slave
-    /// has left behind shows what it showed then, although no group has agreed on it yet.
+    /// End of the data that consumers may read: everything committed, plus what was already readable when the store was
+    /// opened. A store taken over from a master or slave thus keeps its messages readable, although no group has
+    /// committed them yet.
     visible: PhysicalOffset,
 }
 
-/// Positions of the log and the clock of its syncs.
+/// The written, flushed and committed offsets of the log, and the timing of its fsyncs.
 #[derive(Clone, Debug)]
 pub(crate) struct FlushState {
     policy: Policy,
     written: PhysicalOffset,
     flushed: PhysicalOffset,
-    /// The sync that runs covers the log up to here.
+    /// End of the range covered by the running fsync, if there is one.
     running: Option<PhysicalOffset>,
     last_started: Moment,
     last_thorough: Moment,
-    /// Somebody waits for everything that is written now.
+    /// Whether a caller has requested an immediate fsync of everything written.
     is_requested: bool,
-    /// End of the newest record that lacks a sector.
+    /// End of the newest record with an all-zero sector (see `durable_offset`).
     zero_sector_end: PhysicalOffset,
-    /// How far the log was durable when that was last written down.
+    /// The offset last saved in the `durable` file.
     durable_saved: PhysicalOffset,
     commit_state: Option<CommitState>,
 }
 
 impl FlushState {
-    /// A log that is flushed up to its end.
+    /// Creates the state for a log that is flushed up to `end`.
     pub(crate) fn new(policy: Policy, end: PhysicalOffset, now: Moment) -> FlushState {
         FlushState {
             policy,
@@ -65,13 +66,14 @@ impl FlushState {
         }
     }
 
-    /// The log belongs to a group, which has committed so much of it at least; so much was dispatched before.
+    /// Enables commit tracking for a log in a replication group. At least `committed` is committed, and the data below
+    /// `dispatched` was already readable.
     pub(crate) fn enable_commits(&mut self, committed: PhysicalOffset, dispatched: PhysicalOffset) {
         let committed = committed.min(self.written);
         self.commit_state = Some(CommitState { committed, visible: committed.max(dispatched) });
     }
 
-    /// The group has committed everything below; what it said before stays true. Only bytes that are here count.
+    /// Advances the commit offset to `to`, but not beyond the local end of the log. Never moves it back.
     pub(crate) fn commit(&mut self, to: PhysicalOffset) {
         let to = to.min(self.written);
         if let Some(commit_state) = &mut self.commit_state {
@@ -80,19 +82,20 @@ impl FlushState {
         }
     }
 
-    /// Nothing from there on counts as committed any more.
+    /// Lowers the commit offset to `from`.
     pub(crate) fn revoke(&mut self, from: PhysicalOffset) {
         if let Some(commit_state) = &mut self.commit_state {
             commit_state.committed = commit_state.committed.min(from);
         }
     }
 
-    /// What is below is never cut away; the beginning for a log that belongs to no group.
+    /// Returns the commit offset, below which the log is never truncated. It is 0 for a log outside a replication
+    /// group.
     pub(crate) fn committed(&self) -> PhysicalOffset {
         self.commit_state.map_or(PhysicalOffset(0), |commit_state| commit_state.committed)
     }
 
-    /// Takes over new intervals; how acknowledgements wait (`flushDiskType`) stays as it was at the start.
+    /// Applies new flush intervals. `flushDiskType` keeps its startup value.
     pub(crate) fn reconfigure(&mut self, policy: Policy) {
         self.policy = Policy { disk: self.policy.disk, ..policy };
     }
@@ -105,7 +108,7 @@ impl FlushState {
         self.flushed
     }
 
-    /// What may be dispatched and read.
+    /// Returns the offset up to which records may be dispatched and read.
     pub(crate) fn confirmed(&self) -> PhysicalOffset {
         let local = match self.policy.disk {
             FlushDiskType::Sync => self.flushed,
@@ -119,23 +122,26 @@ impl FlushState {
         self.written = written;
     }
 
-    /// A record that ends there looks as if a sector of it had never been written.
+    /// Notes the end of a record with an all-zero sector, so that the fsync covering it saves the durable offset.
     pub(crate) fn note_zero_sector(&mut self, end: Option<PhysicalOffset>) {
         self.zero_sector_end = self.zero_sector_end.max(end.unwrap_or_default());
     }
 
-    /// A log without a byte begins elsewhere.
+    /// Moves the start of an empty log to `start`.
     pub(crate) fn begin_at(&mut self, start: PhysicalOffset) {
-        assert!(self.running.is_none() && self.flushed == self.written, "a log without a byte has nothing to sync");
+        assert!(self.running.is_none() && self.flushed == self.written, "an empty log has nothing to fsync");
         (self.written, self.flushed) = (start, start);
-        // What comes before was deleted by whoever sends this: only what is committed is.
+        // The sender has deleted everything before `start`, and only committed data is ever deleted.
         self.commit(start);
     }
 
-    /// The log ends here now.
+    /// Updates the state after the log was truncated to `end`.
     pub(crate) fn truncate(&mut self, end: PhysicalOffset) {
-        assert!(self.running.is_none() && end <= self.written, "nothing is synced while the log is cut back");
-        assert!(self.committed() <= end, "what a group has committed stays");
+        assert!(
+            self.running.is_none() && end <= self.written,
+            "truncation must stay within the log and not overlap an fsync"
+        );
+        assert!(self.committed() <= end, "committed data must not be truncated");
         (self.written, self.flushed) = (end, self.flushed.min(end));
         (self.zero_sector_end, self.durable_saved) = (self.zero_sector_end.min(end), self.durable_saved.min(end));
         if let Some(commit_state) = &mut self.commit_state {
@@ -144,18 +150,18 @@ impl FlushState {
         self.is_requested = false;
     }
 
-    /// Asks for a sync of all that is written, whatever the policy.
+    /// Requests an fsync of everything written, regardless of the flush policy.
     pub(crate) fn request(&mut self) {
         self.is_requested = self.flushed < self.written;
     }
 
-    /// The range to sync now.
+    /// Returns the range to fsync, if an fsync is due.
     pub(crate) fn due(&self, now: Moment) -> Option<(PhysicalOffset, PhysicalOffset)> {
         let at = self.deadline()?;
         (now >= at).then_some((self.flushed, self.written))
     }
 
-    /// When the next sync is due; none while one runs or when there is nothing to sync.
+    /// Returns when the next fsync is due, or `None` if one is running or nothing is dirty.
     pub(crate) fn deadline(&self) -> Option<Moment> {
         let dirty = self.written - self.flushed;
         if self.running.is_some() || dirty == 0 {
@@ -171,10 +177,10 @@ impl FlushState {
         Some(thorough)
     }
 
-    /// A sync begins. Whether it is to be written down how far it goes.
+    /// Records the start of an fsync. Returns whether it must also save `upto` in the `durable` file.
     pub(crate) fn on_sync_started(&mut self, upto: PhysicalOffset, now: Moment) -> bool {
-        assert!(self.running.is_none(), "one sync at a time");
-        assert!(upto <= self.written, "only what is written is synced");
+        assert!(self.running.is_none(), "only one fsync runs at a time");
+        assert!(upto <= self.written, "an fsync covers only written bytes");
         self.running = Some(upto);
         self.last_started = now;
         self.last_thorough = now;
@@ -186,7 +192,7 @@ impl FlushState {
         saves_durable
     }
 
-    /// The sync that ran is done; returns how far the log is flushed now.
+    /// Records that the running fsync succeeded and returns the new flushed offset.
     pub(crate) fn on_synced(&mut self) -> PhysicalOffset {
         let upto = self.running.take().unwrap_or(self.flushed);
         assert!(self.flushed <= upto && upto <= self.written, "flushed <= written");
@@ -194,7 +200,7 @@ impl FlushState {
         upto
     }
 
-    /// The sync that ran failed: nothing is known of what it covered.
+    /// Records that the running fsync failed. The state of the data it covered is unknown.
     pub(crate) fn on_sync_failed(&mut self) {
         self.running = None;
     }
@@ -284,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "what a group has committed stays")]
+    #[should_panic(expected = "committed data must not be truncated")]
     fn committed_data_is_never_truncated() {
         let mut flush = flush(FlushDiskType::Async);
         flush.enable_commits(PhysicalOffset(40), PhysicalOffset(60));

@@ -1,4 +1,4 @@
-//! Reading the log record by record, for jobs.
+//! Iteration over commit log records, for jobs that may block.
 
 use std::ops::{ControlFlow, Range};
 
@@ -17,10 +17,11 @@ use crate::store::shared::Shared;
 const WINDOW_BYTES: usize = 1 << 20;
 
 impl View {
-    /// Shows the first records of a part of the log, about `bytes` of them, and says where to go on. The part begins with a record, or before the log.
+    /// Calls `visit` for about the first `max_bytes` of records in `range`, and returns the offset at which to
+    /// continue. The range must start at a record or before the start of the log.
     ///
     /// # Errors
-    /// Always [`ReadError::WouldBlock`] without patience; a failed read.
+    /// [`ReadError::WouldBlock`] for every `ReadMode::CacheOnly` call, or the error of a failed read.
     pub fn walk(
         &self,
         range: Range<PhysicalOffset>,
@@ -36,14 +37,16 @@ impl View {
             visit(record);
             if record.physical_offset - from < max_bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
-        // Retention may have been faster; else no step forward means that nothing whole is left.
+        // Retention may have deleted the range in the meantime. Otherwise, no progress means that no complete record is
+        // left.
         let next = next.map_err(ReadError::Failed)?.max(self.log_range().0);
         Ok(if next > from { next } else { range.end })
     }
 }
 
-/// Shows all records that begin at `from` or behind it and end at `to` or before it, but those that are damaged; `from` must be the start of a
-/// record or of a file. Returns the end of the last one that was shown, or of the file if a blank follows it.
+/// Calls `visit` for each record that lies entirely between `from` and `to`, skipping corrupt ones. `from` must be the
+/// start of a record or of a file. Returns the end of the last visited record, or the end of the file if a blank marker
+/// follows it.
 pub(crate) fn walk(
     shared: &Shared,
     from: PhysicalOffset,
@@ -86,7 +89,7 @@ pub(crate) fn walk(
     Ok(position)
 }
 
-/// The bytes from a position on; none when its file or the log has fewer than needed.
+/// Reads a window of bytes at `position`. Returns `None` if fewer than `needed` bytes remain in the file or the log.
 fn read_window(shared: &Shared, position: PhysicalOffset, needed: usize) -> Result<Option<Bytes>, Error> {
     let end = shared.log.written();
     match shared.log.read_up_to(position, end, needed.max(WINDOW_BYTES), ReadMode::Blocking) {

@@ -1,30 +1,32 @@
-//! Memory for the log, taken ahead of its end. Pure.
+//! Prefaulting: decides when to allocate page cache pages ahead of the end of the commit log. Does no I/O.
 //!
-//! Half of a large write is the kernel finding and clearing pages for it, and more in a virtual machine. While a log grows fast a job does that on
-//! another thread, so that its broker's one task only copies. Nothing depends on the job: it writes nothing, and may come late or fail.
+//! The kernel spends half of a large write allocating and clearing pages, and more in a virtual machine. While the log
+//! grows fast, a job does that on another thread, so that the broker's task only copies bytes. The job is only an
+//! optimization: it writes nothing, and may run late or fail.
 
 use std::ops::Range;
 
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// A log grows fast when it grows by so much
+/// The log's growth is measured in steps of this many bytes.
 const STEP_BYTES: i64 = 4 << 20;
-/// within this time: about 300,000 messages of 1 KiB a second. In all it costs a tenth more CPU, so it is for a task that is near its limit.
+/// The log grows fast if a step takes at most this long, which is about 300,000 messages of 1 KiB per second.
+/// Prefaulting costs 10% more CPU overall, so it is used only when the broker's task is near its limit.
 const STEP_MILLIS: i64 = 12;
-/// How far ahead memory is taken.
+/// How far ahead of the log's end pages are prefaulted.
 const PREFAULT_BYTES: i64 = 3 * STEP_BYTES;
 
-/// How a log has grown, and what is ready for it.
+/// Tracks the log's growth rate and the range that is already prefaulted.
 #[derive(Debug, Default)]
 pub(crate) struct Prefault {
-    /// When and where the present step began.
+    /// Time and log offset at which the current step began.
     step_start: (Moment, PhysicalOffset),
     prefaulted_until: PhysicalOffset,
     is_running: bool,
 }
 
 impl Prefault {
-    /// What a job is to get ready now, of the file that is written.
+    /// Returns the range of the current file that a job should prefault now, if any.
     pub(crate) fn next_range(
         &mut self,
         now: Moment,
@@ -36,14 +38,14 @@ impl Prefault {
         }
         let (step_started_at, from) = std::mem::replace(&mut self.step_start, (now, end));
         let range = self.prefaulted_until.max(end)..file_end.min(end + PREFAULT_BYTES);
-        // The first look finds where the log stood at the start.
+        // The first call (`from` is 0) only records the initial end of the log.
         let is_fast = from.0 > 0 && from < end && now.since(step_started_at) <= STEP_MILLIS;
         self.is_running = is_fast && !range.is_empty();
         self.prefaulted_until = if is_fast { range.end } else { end };
         self.is_running.then_some(range)
     }
 
-    /// The job has ended.
+    /// Records that the prefault job has finished.
     pub(crate) fn finish(&mut self) {
         self.is_running = false;
     }
@@ -64,6 +66,6 @@ mod tests {
         assert_eq!([due(0, 100), due(1_000, 104), due(1_005, 106)], [None, None, None]);
         assert_eq!([due(1_010, 108), due(1_020, 112)], [Some(108..120), Some(120..124)]);
         assert_eq!([due(1_030, 118), due(1_040, 122)], [Some(124..128), None], "up to the end of the file");
-        assert_eq!([due(1_090, 50), due(1_100, 54)], [None, Some(54..66)], "after a cut");
+        assert_eq!([due(1_090, 50), due(1_100, 54)], [None, Some(54..66)], "after a truncation");
     }
 }

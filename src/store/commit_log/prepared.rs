@@ -1,6 +1,8 @@
-//! Messages of which all is known that needs no store: where their parts are, their checksums, their codes for queue and index.
+//! Prepared messages: the part of an append that needs no store, namely the ranges of bodies and properties, the CRCs,
+//! the tags codes and the index key hashes.
 //!
-//! Any task may prepare them. What is left to the store's owner is to number them and to copy their bytes; dispatch does not read them again.
+//! Any task can prepare messages. The store's owner then only assigns offsets and copies bytes, and dispatch does not
+//! parse the records again.
 
 use std::ops::Range;
 
@@ -12,18 +14,19 @@ use crate::protocol::properties::{self, PAIR_SEPARATOR, key};
 use crate::protocol::record::{self, NewRecord};
 use crate::store::dispatch::dispatcher::DispatchDigest;
 
-/// A longer batch is not prepared: what is noted of a message is more than the least that it takes in a request.
+/// Larger batches are not prepared, because a `PreparedMessage` takes more memory than the smallest message does in a
+/// request.
 const MESSAGES_MAX: usize = 4096;
 
-/// Room for the properties that stock clients and a broker give every message.
+/// Inline capacity for the properties that standard clients and the broker add to every message.
 const USUAL_PROPERTIES_BYTES: usize = 256;
 
-/// One message, or a client's batch, without what all of them share.
+/// One message or a client's batch, without the record fields that all its messages share.
 #[derive(Debug)]
 pub struct PreparedMessages {
     /// The body of the request.
     bytes: Bytes,
-    /// Of a single message; those of a batch stand between its bodies.
+    /// The properties of a single message. `None` for a batch, whose properties are inside `bytes`.
     properties: Option<SmallVec<[u8; USUAL_PROPERTIES_BYTES]>>,
     messages: SmallVec<[PreparedMessage; 1]>,
 }
@@ -38,7 +41,7 @@ pub(crate) struct PreparedMessage {
 }
 
 impl PreparedMessages {
-    /// One message; none if it needs more than a place in one queue.
+    /// Prepares one message. Returns `None` if dispatch must parse it, as for lite topics and some system topics.
     #[must_use]
     pub fn single(topic: &str, flag: i32, properties: &[u8], body: Bytes) -> Option<PreparedMessages> {
         let digest = DispatchDigest::new(topic, properties)?;
@@ -51,7 +54,8 @@ impl PreparedMessages {
         })
     }
 
-    /// The messages of a batch; none if one of them is such, or if it is no batch.
+    /// Prepares a batch. Returns `None` if it is malformed, empty or too long, or if dispatch must parse one of its
+    /// messages.
     #[must_use]
     pub fn batch(topic: &str, bytes: Bytes) -> Option<PreparedMessages> {
         let range_of = |part: &[u8]| {
@@ -74,7 +78,8 @@ impl PreparedMessages {
         Some(PreparedMessages { bytes, properties: None, messages })
     }
 
-    /// Gives a single message properties that it has not, and that neither queue nor index look at.
+    /// Adds properties to a single message. They must not be present already, and must not affect the consume queue or
+    /// the index.
     pub fn add_properties(&mut self, extra: &str) {
         let Some(properties) = &mut self.properties else { return };
         if properties.last().is_some_and(|last| *last != PAIR_SEPARATOR) {
@@ -83,18 +88,18 @@ impl PreparedMessages {
         properties.extend_from_slice(extra.as_bytes());
     }
 
-    /// Gives a single message the unique key that its producer has left out.
+    /// Adds `UNIQ_KEY` to a single message whose producer did not set it.
     pub fn add_unique_key(&mut self, topic: &str, unique_key: &str) {
         self.add_properties(&properties::from_pairs([(key::UNIQ_KEY, unique_key)]));
         self.messages[0].digest.add_unique_key(topic, unique_key);
     }
 
-    /// They are stored: the request's memory is free.
+    /// Frees the request's memory after the messages have been stored.
     pub fn release(&mut self) {
         (self.bytes, self.messages) = Default::default();
     }
 
-    /// Their records, with the rest of each taken from `shared`.
+    /// Returns the messages' records, with the shared fields taken from `template`.
     pub(crate) fn records<'a>(
         &'a self,
         template: &'a NewRecord<'a>,

@@ -1,47 +1,47 @@
-//! What a record is, for everybody who reads the log: recovery, dispatch, a copy of a master's bytes, an import.
+//! Record validation for all readers of the commit log: recovery, dispatch, replication and import.
 //!
-//! The rule is that of Java's `CommitLog.checkMessageAndReturnSize`, and PHYSICALOFFSET must be the position, so that bytes left over from
-//! an earlier life of the file are never taken for messages. Topic and properties are the client's: nothing that can stand in them makes
-//! a record less than one. Java's own CRC among the properties (`enabledAppendPropCRC`) is no exception, for clients send on what they have
-//! received, and Java does not look at it either.
+//! The rules are those of Java's `CommitLog.checkMessageAndReturnSize`. In addition, PHYSICALOFFSET must equal the
+//! record's position, so that stale bytes in a file are never taken for messages. Topic and properties come from the
+//! client, so their content never makes a record invalid. That includes Java's CRC property (`enabledAppendPropCRC`):
+//! clients resend the properties they have received, and Java does not check it either.
 //!
-//! No CRC covers topic and properties, and after a power failure the body may be there and they not. Whether that can have happened only
-//! recovery knows; [`has_zero_sector`] tells it what it could have happened to.
+//! No CRC covers topic and properties, so a power loss can leave the body intact while they are missing. Only recovery
+//! knows whether power may have been lost. [`has_zero_sector`] identifies the records that could be affected.
 
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};
 
 /// Java's `PROPERTY_CRC32`, always the last property of a record that has it.
 const PROPERTY_CRC: &[u8] = b"__CRC32#";
-/// Name, separator, ten digits, separator: not covered by the CRC itself.
+/// Length of the CRC property: name, separator, ten digits and separator. The CRC does not cover these bytes.
 const PROPERTY_CRC_BYTES: usize = 8 + 1 + 10 + 1;
 
-/// What stands at a position of the log.
+/// The result of parsing the bytes at a commit log position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RecordParseResult<'a> {
-    /// A record.
+    /// A valid record.
     Record(RecordView<'a>),
-    /// The file ends here; the log goes on in the next one.
+    /// The end-of-file marker. The log continues in the next file.
     Blank,
     /// The bytes end before the record does.
     Incomplete {
-        /// Bytes that must be there to decide.
+        /// Number of bytes needed to continue parsing.
         needed: usize,
     },
-    /// No record: the log ends here, or is damaged.
+    /// Not a valid record: the log ends here or is corrupt.
     Invalid(Invalid),
 }
 
-/// Why bytes are no record of this position.
+/// The reason why bytes are not a valid record at their position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Invalid {
     #[error(transparent)]
     Record(#[from] RecordError),
-    #[error("it is the record of position {0}")]
+    #[error("the record belongs at physical offset {0}")]
     WrongPosition(PhysicalOffset),
 }
 
-/// Looks at the bytes that start at `position`.
+/// Parses `bytes`, which were read at `position` of the log.
 pub(crate) fn parse_at(bytes: &[u8], position: PhysicalOffset, crc: BodyCrc) -> RecordParseResult<'_> {
     match RecordView::parse(bytes, crc) {
         Ok(record) if record.physical_offset != position => {
@@ -54,16 +54,17 @@ pub(crate) fn parse_at(bytes: &[u8], position: PhysicalOffset, crc: BodyCrc) -> 
     }
 }
 
-/// What a disk writes at once.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
-/// Whether the part of the topic or of the properties in some sector is nothing but zeros: it was never written, or the client has sent it so.
+/// Returns whether the part of the topic or properties that lies in some disk sector is all zeros. Either that sector
+/// was never written, or the client sent zeros.
 pub(crate) fn has_zero_sector(record: &RecordView<'_>) -> bool {
     let end = record.physical_offset + i64::try_from(record.bytes.len()).unwrap_or(0);
     topic_or_properties_have_zero_sector(end, record.topic.as_bytes(), record.properties)
 }
 
-/// The same of a record that ends there.
+/// Performs the check of `has_zero_sector` on the topic and properties of a record that ends at `end`.
 pub(super) fn topic_or_properties_have_zero_sector(end: PhysicalOffset, topic: &[u8], properties: &[u8]) -> bool {
     let end = usize::try_from(end.0).unwrap_or(0);
     let properties_at = end.saturating_sub(properties.len());
@@ -77,14 +78,14 @@ pub(super) fn topic_or_properties_have_zero_sector(end: PhysicalOffset, topic: &
     spans_zero_sector(topic_at, topic) || spans_zero_sector(properties_at, properties)
 }
 
-/// The CRC that `enabledAppendPropCRC` adds, if the record has it and it holds: ten digits, the least significant first, over all that stands
-/// before it. Anything else of that name is a client's property.
+/// Returns whether the record ends with a matching `enabledAppendPropCRC` checksum: ten digits, least significant
+/// first, computed over all preceding bytes. Any other property of that name is treated as client data.
 pub(crate) fn has_property_crc(record: &[u8]) -> bool {
     let Some((before, last)) = record.split_last_chunk::<PROPERTY_CRC_BYTES>() else { return false };
     *last == property_crc(before)
 }
 
-/// Makes the CRC at the end of a record right again after a change of other parts.
+/// Recomputes the CRC property at the end of a record after other fields have changed.
 pub(crate) fn update_property_crc(record: &mut [u8]) {
     if let Some((before, last)) = record.split_last_chunk_mut::<PROPERTY_CRC_BYTES>() {
         *last = property_crc(before);
@@ -154,9 +155,10 @@ mod tests {
     fn a_zeroed_sector_in_the_properties_is_detected_but_a_zero_byte_is_not() {
         let has_zeroed = |bytes: &[u8]| match parse_at(bytes, POSITION, BodyCrc::Check) {
             RecordParseResult::Record(record) => has_zero_sector(&record),
-            found => panic!("whatever stands in its properties, it is a record: {found:?}"),
+            found => panic!("a record must be valid whatever its properties contain: {found:?}"),
         };
-        // The properties begin at 91 + 9 + 4 = 104 of the record, byte 504 of the log: eight bytes in one sector, the rest in the next.
+        // The properties begin at 91 + 9 + 4 = 104 of the record, byte 504 of the log: eight bytes in one sector, the
+        // rest in the next.
         let mut bytes = sample(b"name\x01value-and-more\x02");
         assert!(!has_zeroed(&bytes));
         bytes[104..112].fill(0);

@@ -1,13 +1,13 @@
-//! The commit log as readers see it: an unbroken row of files of one length.
+//! The read side of the commit log: a contiguous sequence of files of equal length.
 //!
 //! ```text
-//!   first                                            written
+//!   start                                            written
 //!     |  00000000000000000000 | 00000000001073741824 | ...
 //!     +-----------------------+----------------------+--+
 //!       deleted from the left    appended at the right
 //! ```
 //!
-//! Because there are no holes, two numbers describe it, and readers need no lock.
+//! Because there are no gaps, two offsets describe the log, and readers need no lock.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -22,15 +22,16 @@ use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
 
-/// No read is longer, whatever a record or a queue entry says: the largest message is far smaller.
+/// Upper limit for one read, in case a record or queue entry has a corrupt size. The largest message is far smaller.
 pub(crate) const READ_BYTES_MAX: usize = 128 << 20;
 
 /// Whether a read may wait for the device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadMode {
-    /// No: for tasks of the runtime. [`ReadError::WouldBlock`] when the bytes are not in the page cache.
+    /// Never waits, for use in async tasks. Fails with [`ReadError::WouldBlock`] if the bytes are not in the page
+    /// cache.
     CacheOnly,
-    /// Yes: for jobs of the I/O pool.
+    /// May wait, for use in jobs on the I/O pool.
     Blocking,
 }
 
@@ -43,19 +44,19 @@ pub(crate) struct CommitLog {
     start: AtomicI64,
     /// End of what has been written.
     written: AtomicI64,
-    /// How often the end went back.
+    /// Number of truncations so far.
     truncations: AtomicU64,
-    /// The damaged record that was told of last.
+    /// Position of the corrupt record that was logged last.
     last_reported_corrupt: AtomicI64,
-    /// Start of the newest file that was made; held while one is made.
+    /// Base offset of the newest file created. The lock is held while a file is being created.
     newest_created: Mutex<Option<i64>>,
-    /// What was written last.
+    /// The bytes of the most recent write.
     pub(crate) tail_cache: TailCache,
 }
 
 impl CommitLog {
     pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, segment_bytes: i64, start: i64, written: i64) -> CommitLog {
-        assert!(start <= written, "the log begins before it ends");
+        assert!(start <= written, "the log's start must not exceed its end");
         let (start, written, last_reported_corrupt) =
             (AtomicI64::new(start), AtomicI64::new(written), AtomicI64::new(-1));
         let tail_cache = TailCache::default();
@@ -72,12 +73,12 @@ impl CommitLog {
         }
     }
 
-    /// The oldest byte there is.
+    /// Returns the offset of the oldest byte in the log.
     pub(crate) fn start(&self) -> PhysicalOffset {
         PhysicalOffset(self.start.load(Ordering::Acquire))
     }
 
-    /// The end of the log.
+    /// Returns the end of the log.
     pub(crate) fn written(&self) -> PhysicalOffset {
         PhysicalOffset(self.written.load(Ordering::Acquire))
     }
@@ -91,37 +92,38 @@ impl CommitLog {
         self.written.store(written.0, Ordering::Release);
     }
 
-    /// Readers stop at the new end; what they read behind it meanwhile does not count. Nothing behind it may have changed yet.
+    /// Moves the end back for readers and invalidates reads in progress. Must be called before any byte after `end`
+    /// changes.
     pub(crate) fn truncate(&self, end: PhysicalOffset) {
         self.set_written(end);
         self.tail_cache.clear();
         self.truncations.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// How often the end went back: what was read is what stood there only if the number is the same before and after.
+    /// Returns the number of truncations. A read is valid only if this count is the same before and after it.
     pub(crate) fn truncations(&self) -> u64 {
         self.truncations.load(Ordering::Acquire)
     }
 
-    /// Somebody wanted a record that is damaged; each of his next attempts says nothing new.
+    /// Logs that a reader hit a corrupt record. Repeated attempts on the same record are logged once.
     pub(crate) fn report_corrupt(&self, position: PhysicalOffset) {
         if self.last_reported_corrupt.swap(position.0, Ordering::Relaxed) != position.0 {
             let path = self.path_of(self.base_of(position));
-            tracing::warn!(path = %path.display(), %position, "a message cannot be read, its record is damaged");
+            tracing::warn!(path = %path.display(), %position, "cannot read a message because its commit log record is corrupt");
         }
     }
 
-    /// Start of the file that holds a byte.
+    /// Returns the base offset of the file that contains `position`.
     pub(crate) fn base_of(&self, position: PhysicalOffset) -> i64 {
         position.0 - position.0.rem_euclid(self.segment_bytes)
     }
 
-    /// End of the file that holds a byte.
+    /// Returns the end offset of the file that contains `position`.
     pub(crate) fn file_end(&self, position: PhysicalOffset) -> PhysicalOffset {
         PhysicalOffset(self.base_of(position) + self.segment_bytes)
     }
 
-    /// Where a file is.
+    /// Returns the path of the file that starts at `base`.
     pub(crate) fn path_of(&self, base: i64) -> PathBuf {
         self.dir.join(layout::offset_name(base))
     }
@@ -131,11 +133,12 @@ impl CommitLog {
         self.segment_bytes
     }
 
-    /// Makes the file that starts at `base`, and makes its name and length durable: a crash must not leave a later file
-    /// without this one.
+    /// Creates the file that starts at `base` and makes its name and length durable, so that a crash cannot leave a
+    /// later file without this one.
     ///
-    /// The writer and the job that prepares the next file may both come here, and only the first one syncs. The kernel reports lost pages once,
-    /// so a later sync would take that report away from the flush that answers producers.
+    /// Both the writer and the preallocation job may call this, and only the first call fsyncs. The kernel reports a
+    /// writeback error only once, so a later fsync here could hide the error from the flush that acknowledges
+    /// producers.
     pub(crate) fn create(&self, base: i64) -> Result<Arc<dyn File>, Error> {
         let mut newest_created = self.newest_created.lock().unwrap_or_else(PoisonError::into_inner);
         if *newest_created >= Some(base) {
@@ -155,8 +158,8 @@ impl CommitLog {
         self.files.get(FileId::Segment(base), &self.path_of(base), OpenMode::Existing)
     }
 
-    /// Deletes the file that starts at `base`, durably: of several that go, none may be there after a loss of power that has a hole beside it. A
-    /// missing one is no error.
+    /// Deletes the file that starts at `base` and fsyncs the directory, so that a power loss during several deletions
+    /// cannot leave a gap. A missing file is not an error.
     pub(crate) fn remove(&self, base: i64) -> Result<(), Error> {
         self.newest_created
             .lock()
@@ -166,14 +169,14 @@ impl CommitLog {
         self.files.sync_dir(&self.dir)
     }
 
-    /// Whether bytes are all in the log, and in one file of it.
+    /// Returns whether the byte range lies entirely within the log and within one file.
     pub(crate) fn contains(&self, position: PhysicalOffset, len: usize) -> bool {
         let end = i64::try_from(len).ok().and_then(|len| position.0.checked_add(len));
         let end = end.map_or(PhysicalOffset(i64::MAX), PhysicalOffset);
         position >= self.start() && end <= self.written() && end <= self.file_end(position) && len <= READ_BYTES_MAX
     }
 
-    /// Bytes of one file. None when they are not (or no longer) all in the log.
+    /// Reads bytes from one file. Returns `None` if they are not, or no longer, all in the log.
     pub(crate) fn read(
         &self,
         position: PhysicalOffset,
@@ -188,7 +191,7 @@ impl CommitLog {
         Ok(is_found.then(|| buffer.into()))
     }
 
-    /// Fills a buffer with bytes of one file; `false` when they are not (or no longer) all in the log.
+    /// Fills `buffer` from one file. Returns `false` if the bytes are not, or no longer, all in the log.
     pub(crate) fn read_into(
         &self,
         position: PhysicalOffset,
@@ -204,7 +207,7 @@ impl CommitLog {
             (Some(file), _) => file,
             (None, ReadMode::CacheOnly) => return Err(ReadError::WouldBlock),
             (None, ReadMode::Blocking) => match self.open(base) {
-                // Deleted by retention since the look at `first`.
+                // Retention or a truncation deleted the file after the range check above.
                 Err(_) if position < self.start() || self.truncations() != truncations => return Ok(false),
                 other => other?,
             },
@@ -224,7 +227,7 @@ impl CommitLog {
         }
     }
 
-    /// Bytes from `position` on, as many as there are in its file below `end` and at most `len_max`.
+    /// Reads at most `len_max` bytes at `position`, stopping at `end` or at the end of the file.
     pub(crate) fn read_up_to(
         &self,
         position: PhysicalOffset,

@@ -1,4 +1,5 @@
-//! The latest write of the log, in memory: whoever waits for a message reads it as soon as it is written.
+//! In-memory cache of the latest commit log write. It serves waiting consumers, which read a message as soon as it is
+//! written.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,12 +8,13 @@ use bytes::Bytes;
 
 use crate::protocol::ids::PhysicalOffset;
 
-/// Longer writes are not kept. What is read of them is read together, and memory for each broker has a limit.
+/// Larger writes are not cached. Their records are read from the file in batches, and the memory per broker must stay
+/// bounded.
 const BYTES_MAX: usize = 64 << 10;
 
-/// The bytes of one write, none at first.
+/// The bytes of the latest write. Initially empty.
 pub(crate) struct TailCache {
-    /// Where they begin. Whoever wants something older sees it here, without the lock.
+    /// Start of the cached bytes. Lets readers of older data detect a miss without taking the lock.
     start: AtomicI64,
     last_write: Mutex<(PhysicalOffset, Bytes)>,
 }
@@ -24,7 +26,7 @@ impl Default for TailCache {
 }
 
 impl TailCache {
-    /// These bytes were written.
+    /// Caches the bytes that were just written at `start`.
     pub(crate) fn set(&self, start: PhysicalOffset, bytes: &Bytes) {
         if bytes.len() > BYTES_MAX {
             return self.clear();
@@ -33,13 +35,13 @@ impl TailCache {
         self.start.store(start.0, Ordering::Relaxed);
     }
 
-    /// Another write comes, or the end of the log goes back.
+    /// Empties the cache, before the next write or on truncation.
     pub(crate) fn clear(&self) {
         self.start.store(i64::MAX, Ordering::Relaxed);
         *self.last_write() = Default::default();
     }
 
-    /// Adds `len` bytes from a position on to `to`, if they are here.
+    /// Appends the `len` bytes at `position` to `to` if they are cached, and returns whether they were.
     pub(crate) fn copy_to(&self, position: PhysicalOffset, len: usize, to: &mut Vec<u8>) -> bool {
         if position.0 < self.start.load(Ordering::Relaxed) {
             return false;

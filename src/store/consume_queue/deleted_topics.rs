@@ -1,11 +1,11 @@
-//! Topics that were deleted while the log still has their messages.
+//! The list of deleted topics whose messages are still in the commit log.
 //!
-//! The log of a master does not say that a topic is gone. Recovery, which makes queues of it, would bring back what was deleted, and a topic
-//! made again would begin with old messages. So the store keeps a list beside the log, `deletedTopics`, a line for each:
-//! how far the log was written, the store time of its newest message, the topic. Java and older releases leave the file alone.
+//! Recovery rebuilds consume queues from the log, so it would restore a deleted topic, and a recreated topic would
+//! start with old messages. The store therefore keeps the file `deletedTopics`. Each line holds the log's end at the
+//! deletion, the store time of the log's newest message, and the topic. Java and older releases ignore the file.
 //!
-//! The list is on disk before the deletion is acknowledged ([`crate::store::Store::persist_deletions`]), and before a folder of queues goes.
-//! A topic is on it until retention has deleted its messages.
+//! The list is saved before the deletion is acknowledged ([`crate::store::Store::persist_deletions`]) and before a
+//! queue directory is deleted. A topic stays listed until retention has deleted its messages.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -18,24 +18,25 @@ use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::store::error::Error;
 use crate::store::files::layout;
 
-/// Topics on the list; each costs some sixty bytes of a file that is written whole. Of more, the oldest are forgotten: the log has them
-/// behind the point where recovery begins.
+/// Maximum number of listed topics. Each takes about 60 bytes of a file that is rewritten in full. Beyond the limit the
+/// oldest are dropped, since their messages precede the offset at which recovery starts.
 const TOPICS_MAX: usize = 10_000;
 
-/// Up to where the messages of a topic are gone.
+/// The point in the log up to which a topic's messages are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct DeletionPoint {
-    /// The log ended here.
+    /// End of the log at the time of the deletion.
     end: PhysicalOffset,
-    /// Its newest message was stored then. Where Java or a lost tail has set the log back, newer messages may stand before `end`.
+    /// Store time of the log's newest message at the deletion. Needed because newer messages can lie before `end` if
+    /// Java or a lost tail has shortened the log since.
     time: Millis,
 }
 
-/// The list.
+/// The in-memory state of the `deletedTopics` file.
 pub(crate) struct DeletedTopics {
     path: PathBuf,
     state: Mutex<State>,
-    /// One writer at a time.
+    /// Serializes writes to the file.
     write_lock: Mutex<()>,
 }
 
@@ -46,7 +47,7 @@ struct State {
 }
 
 impl DeletedTopics {
-    /// The list as it is on disk.
+    /// Loads the list from disk.
     pub(crate) fn load(disk: &dyn Disk, path: PathBuf) -> Result<DeletedTopics, Error> {
         let content = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
         let topics = String::from_utf8_lossy(&content).lines().filter_map(parse).collect();
@@ -54,7 +55,7 @@ impl DeletedTopics {
         Ok(DeletedTopics { path, state, write_lock: Mutex::default() })
     }
 
-    /// A topic is deleted; its messages before `end` are gone.
+    /// Records the deletion of a topic, which covers its messages before `end`.
     pub(crate) fn add(&self, topic: &str, end: PhysicalOffset, time: Millis) {
         let mut state = self.lock();
         state.topics.insert(topic.to_owned(), DeletionPoint { end, time });
@@ -65,20 +66,20 @@ impl DeletedTopics {
         }
     }
 
-    /// Whether a message of the topic that stands there and was stored then went with it.
+    /// Returns whether the topic's message with this position and store time was deleted with the topic.
     pub(crate) fn covers(&self, topic: &str, position: PhysicalOffset, store_time: Millis) -> bool {
         let deleted = self.lock().topics.get(topic).copied();
         deleted.is_some_and(|deleted| position < deleted.end && store_time <= deleted.time)
     }
 
-    /// Topics that were deleted when the log was written up to `position` or further.
+    /// Returns the topics that were deleted when the log ended at or after `position`.
     pub(crate) fn deleted_since(&self, position: PhysicalOffset) -> Vec<String> {
         let state = self.lock();
         let since = state.topics.iter().filter(|(_, deleted)| deleted.end >= position);
         since.map(|(topic, _)| topic.clone()).collect()
     }
 
-    /// The log ends here now, and what follows are other messages.
+    /// Lowers deletion points to `end` after a truncation, so that they do not cover messages written afterwards.
     pub(crate) fn truncate(&self, end: PhysicalOffset) {
         let mut state = self.lock();
         let State { topics, is_dirty } = &mut *state;
@@ -88,7 +89,7 @@ impl DeletedTopics {
         }
     }
 
-    /// Brings changes to the disk, and leaves out what the log, which begins at `first`, has no messages of any more.
+    /// Saves the list if it has changed, dropping topics that have no messages at or after `log_start`.
     pub(crate) fn save(&self, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
         let _write_guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let content = {
@@ -121,7 +122,7 @@ impl State {
     }
 }
 
-/// A line; none when it is no such line.
+/// Parses one line. Returns `None` if it is malformed.
 fn parse(line: &str) -> Option<(String, DeletionPoint)> {
     let mut fields = line.splitn(3, ' ');
     let (end, time) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);

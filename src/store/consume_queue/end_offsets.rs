@@ -1,11 +1,15 @@
-//! Ends of queues that the log does not tell (`<storePathRootDir>/queueEnds`), as another broker has told them or as this one has seen them.
+//! The file `<storePathRootDir>/queueEnds`: max offsets of queues that cannot be derived from the commit log. They are
+//! reported by another broker or observed locally.
 //!
-//! A copy whose log begins late never sees the messages of a quiet queue that had expired before. Were it to number the next one from 0, groups
-//! that stand at 40 would not get it. So it asks where the queues end, and has that on disk before the first byte of its log. When all messages of a
-//! queue expire here, only its own files know where it ends, and those people delete to have them made anew: so it is written down here too.
+//! A replica whose log does not start at 0 never sees the expired messages of an idle queue. If it later gave that
+//! queue's next message offset 0, a consumer group at offset 40 would miss it. The replica therefore fetches the max
+//! offsets and saves them before it writes the first byte of its log. Similarly, once all messages of a queue have
+//! expired locally, only the queue's files hold its max offset. Operators delete those files to force a rebuild, so the
+//! offset is saved here too.
 //!
-//! One end a line: `end queue topic`. What is here of a queue wins: its first message says its number itself, and once its files are there they say
-//! where it ends. So a told end counts from when this store assigns numbers, and only where nothing else is known. Java leaves the file alone.
+//! Each line is `end queue topic`. Local data takes precedence: a message contains its own queue offset, and queue
+//! files determine the max offset. A reported end therefore applies only once this store assigns offsets, and only to
+//! queues without local data. Java ignores the file.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -23,20 +27,20 @@ use crate::store::job::Work;
 use crate::store::retention::reserve;
 use crate::store::store::Store;
 
-/// The first line of a file that may lack queues which this copy has never seen.
+/// First line of a file that may be missing queues which this replica has never seen.
 const PARTIAL_HEADER: &str = "partial\n";
 
-/// The file.
+/// The in-memory state of the `queueEnds` file.
 pub(crate) struct QueueEndsFile {
     path: PathBuf,
-    /// It has something, or is to have.
+    /// Whether the file has entries or is about to get some.
     is_used: AtomicBool,
     is_dirty: AtomicBool,
-    /// It lacks the end of a queue whose messages have expired here. Locked while that is saved.
+    /// Whether the file lacks the end of a queue whose messages have all expired locally. Locked during the save.
     has_unsaved_expired: Mutex<bool>,
-    /// The log had lost its beginning before there was a file, and nobody has told the ends since.
+    /// Whether the start of the log was deleted before the file existed, and no broker has reported the ends since.
     is_partial: AtomicBool,
-    /// One writer at a time.
+    /// Serializes writes to the file.
     write_lock: Mutex<()>,
 }
 
@@ -46,14 +50,14 @@ impl QueueEndsFile {
         QueueEndsFile { path, is_used, is_dirty, has_unsaved_expired, is_partial, write_lock }
     }
 
-    /// Queues have gone, with what was told of them.
+    /// Marks the file for rewriting if it is in use, for example after queues were removed.
     pub(super) fn mark_dirty(&self) {
         if self.is_used.load(Ordering::Acquire) {
             self.is_dirty.store(true, Ordering::Release);
         }
     }
 
-    /// Notes whether one of these queues has lost its last message, and the file does not say so.
+    /// Schedules a save if all messages of one of `queues` have expired and its end is not a reported one.
     pub(crate) fn check_expired(&self, queues: &[Arc<Queue>]) {
         if queues.iter().any(|queue| queue.has_unreported_end()) {
             self.is_used.store(true, Ordering::Release);
@@ -61,8 +65,9 @@ impl QueueEndsFile {
         }
     }
 
-    /// Saves the ends of such queues, on a full disk with the space of `reserve`. A failure stops nothing: their own files say them too, a full disk is
-    /// why files go, and every survey tries again.
+    /// Saves the ends found by `check_expired`, using the space of the `reserve` file if the disk is full. A failure is
+    /// only logged: the queue files still hold the ends, deleting files to free a full disk must go on, and every disk
+    /// usage check retries.
     pub(crate) fn save_expired(&self, disk: &dyn Disk, queues: &QueueTable, reserve: Option<&Path>) {
         let mut has_unsaved = self.has_unsaved_expired.lock().unwrap_or_else(PoisonError::into_inner);
         if !*has_unsaved {
@@ -72,11 +77,13 @@ impl QueueEndsFile {
         let save = || self.save(disk, queues);
         match reserve.map_or_else(save, |reserve| reserve::retry_with_reserve(disk, reserve, save)) {
             Ok(()) => *has_unsaved = false,
-            Err(error) => tracing::warn!(%error, "the ends of queues cannot be kept"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot save the max offsets of expired queues; the next disk usage check retries")
+            }
         }
     }
 
-    /// Tells queues what the file says; the log begins at `first`.
+    /// Reads the file and sets the reported end of each queue listed in it.
     pub(crate) fn load(&self, disk: &dyn Disk, queues: &QueueTable, log_start: PhysicalOffset) -> Result<(), Error> {
         if !disk.exists(&self.path) {
             self.is_partial.store(log_start.0 > 0, Ordering::Release);
@@ -91,7 +98,7 @@ impl QueueEndsFile {
         Ok(())
     }
 
-    /// Brings changes to the disk.
+    /// Saves the file if it has changed.
     pub(crate) fn save(&self, disk: &dyn Disk, queues: &QueueTable) -> Result<(), Error> {
         let _write_guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.is_dirty.swap(false, Ordering::AcqRel) {
@@ -111,12 +118,12 @@ impl QueueEndsFile {
     }
 }
 
-/// The log begins anew, perhaps as a copy of another one.
+/// Deletes the file when the log starts afresh, possibly as a replica of another log.
 pub(crate) fn remove_file(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     if disk.exists(path) { disk.remove(path).map_err(Error::io("delete", path)) } else { Ok(()) }
 }
 
-/// A line; none when it is no such line.
+/// Parses one line. Returns `None` if it is malformed.
 fn parse(line: &str) -> Option<(i64, QueueId, &str)> {
     let mut fields = line.splitn(3, ' ');
     let (end, queue) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
@@ -125,7 +132,8 @@ fn parse(line: &str) -> Option<(i64, QueueId, &str)> {
 }
 
 impl QueueTable {
-    /// Whether this store assigns numbers from now on, or a master does.
+    /// Applies the reported ends to all queues when this store becomes leader, and reverts that when it becomes a
+    /// follower.
     pub(crate) fn adopt_reported_ends(&self, is_leader: bool) {
         if self.ends_file.is_used.load(Ordering::Acquire) {
             self.all().iter().for_each(|queue| queue.adopt_reported_end(is_leader));
@@ -134,15 +142,16 @@ impl QueueTable {
 }
 
 impl Store {
-    /// The broker whose log this one copies says where its queues end. Those of which the copy never gets a message go on from there when this store
-    /// leads. That survives any crash once [`Store::reported_ends_position`] says so.
+    /// Sets the max offsets reported by the broker that this store replicates. When this store becomes leader, queues
+    /// that never received a message here continue from these offsets. They are durable once
+    /// [`Store::reported_ends_position`] returns the report's position.
     pub fn set_reported_ends(&mut self, reported: &QueueEnds) {
         if self.is_leading() {
             return;
         }
         let queues = &self.shared.queues;
         let end_of = |topic: &str, queue| reported.ends.get(topic).and_then(|ends| ends.get(&queue)).copied();
-        // Another broker may have said something else before.
+        // Overwrite any earlier report, which may have come from another broker.
         queues.all().iter().for_each(|queue| queue.set_reported_end(end_of(&queue.topic, queue.id.0).unwrap_or(0)));
         for (topic, ends) in reported.ends.iter().filter(|(topic, _)| layout::check_topic(topic).is_ok()) {
             for (queue, end) in ends.iter().filter(|(queue, end)| **queue >= 0 && **end > 0) {
@@ -155,7 +164,7 @@ impl Store {
         self.maintenance.ends_to_save = Some(PhysicalOffset(reported.position));
     }
 
-    /// An empty log is to copy another one than before: what it was told of that one's queues holds no more.
+    /// Discards the reported ends, because the empty log is about to replicate a different broker.
     pub fn clear_reported_ends(&mut self) {
         if self.shared.queues.ends_file.is_used.load(Ordering::Acquire) {
             self.reported_ends_position = None;
@@ -163,7 +172,8 @@ impl Store {
         }
     }
 
-    /// Whether the log does not begin with its first message, and nobody has ever said where queues end that have none in it.
+    /// Returns whether the log starts after offset 0 and no broker has ever reported the max offsets of the queues that
+    /// have no message in it.
     #[must_use]
     pub fn needs_queue_ends(&self, disk: &dyn Disk) -> bool {
         let ends_file = &self.shared.queues.ends_file;
@@ -171,25 +181,28 @@ impl Store {
             && (ends_file.is_partial.load(Ordering::Acquire) || !disk.exists(&ends_file.path))
     }
 
-    /// Up to where the log had gone when the ends were told that are on disk now; none in a life in which nobody was asked.
+    /// Returns the reporting broker's log position for the ends that are now on disk, or `None` if none were saved
+    /// since the store was opened.
     #[must_use]
     pub fn reported_ends_position(&self) -> Option<PhysicalOffset> {
         self.reported_ends_position
     }
 
-    /// The job that keeps them.
+    /// Returns the job that saves the reported ends, if a save is pending.
     pub(in crate::store) fn save_ends_work(&mut self) -> Option<Work> {
         self.maintenance.ends_to_save.take().map(|position| Work::SaveQueueEnds { position })
     }
 
-    /// They are on disk, or not: then they are asked for again.
+    /// Handles the result of saving the reported ends. After a failure they are requested again.
     pub(crate) fn on_ends_saved(&mut self, result: Result<PhysicalOffset, Error>) {
         self.maintenance.running = false;
         match result {
-            // Others were told meanwhile.
+            // A newer report arrived during the save.
             Ok(_) if self.maintenance.ends_to_save.is_some() => {}
             Ok(position) => self.reported_ends_position = Some(position),
-            Err(error) => tracing::warn!(%error, "the ends of queues cannot be kept"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot save the max offsets reported by another broker; they will be requested again")
+            }
         }
     }
 }

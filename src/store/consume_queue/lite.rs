@@ -1,7 +1,9 @@
-//! A message of a lite topic stands in two queues: one of its topic, and that of the lite topic (Java: `LmqDispatch`).
+//! Consume queues of lite topics. A lite message is in two queues: one of its parent topic, and the lite topic's own
+//! (Java: `LmqDispatch`).
 //!
-//! Two properties of its record name the second queue and its number there, so recovery and followers make the same queue of the log. They
-//! count only under the parent topic: a copy that waits for its time or its commit is numbered when it arrives there.
+//! Two record properties hold the lite queue's name and the offset in it, so recovery and followers build the same
+//! queue from the log. The properties apply only under the parent topic: a delayed or half message gets its lite offset
+//! when it is delivered there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,27 +21,28 @@ use crate::store::shared::Shared;
 /// The only queue of a lite topic.
 pub const LITE_QUEUE: QueueId = QueueId(0);
 
-/// With so many lite topics no further one is made, whatever a client has written into its properties.
+/// Hard limit on the number of lite topics, regardless of the properties that clients send.
 const TOPICS_MAX: usize = 2_000_000;
-/// A greater number is damaged, and would have no place in a file.
+/// Offsets from here on are corrupt and could not be stored in a queue file.
 const QUEUE_OFFSET_MAX: i64 = 1 << 48;
 
-/// The second queue that properties name.
+/// Returns the lite queue named in the properties, if it belongs to `topic`.
 pub(crate) fn queue_name<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
-    // All that an ordinary message pays.
+    // Fast path: most ordinary messages contain no `$` and stop here.
     memchr::memchr(b'$', properties)?;
     let queue = properties::get_stored(properties, key::INNER_MULTI_DISPATCH)?;
     (lite::split(queue)?.0 == topic).then_some(queue)
 }
 
-/// The same with the number.
+/// Returns the lite queue named in the properties and the message's offset in it.
 fn queue_and_offset<'p>(topic: &str, properties: &'p [u8]) -> Option<(&'p str, QueueOffset)> {
     let queue = queue_name(topic, properties)?;
     let offset = properties::get_stored(properties, key::INNER_MULTI_QUEUE_OFFSET)?.parse().ok()?;
     (0..QUEUE_OFFSET_MAX).contains(&offset).then_some((queue, QueueOffset(offset)))
 }
 
-/// The append with the numbers that its messages get if it is the next one written; none when it has no such message.
+/// Returns a copy of `append` with the lite queue offsets that its messages get if it is written next, or `None` if it
+/// has no lite message.
 pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<Append> {
     append.messages.iter().find_map(|message| queue_name(&message.topic, &message.properties))?;
     let (mut updated, mut assigned_counts) = (append.clone(), BTreeMap::<&str, i64>::new());
@@ -58,12 +61,12 @@ pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<App
     Some(updated)
 }
 
-/// The second queue of a message that is [`with_queue_offsets`].
+/// Returns the lite queue of a message that has been through [`with_queue_offsets`].
 pub(crate) fn queue_for(shared: &Shared, message: &NewMessage) -> Option<Arc<Queue>> {
     queue_and_offset(&message.topic, &message.properties).map(|(name, _)| queue(shared, name))
 }
 
-/// The name of the second queue of a record, and its number there.
+/// Returns the name of a record's lite queue and the record's offset in it.
 pub(crate) fn record_queue_and_offset<'r>(record: &RecordView<'r>) -> Option<(&'r str, QueueOffset)> {
     queue_and_offset(record.topic, record.properties)
 }
@@ -77,19 +80,20 @@ fn topic_count(shared: &Shared) -> usize {
 }
 
 impl View {
-    /// The queues of the lite topics of one parent or of all, by name.
+    /// Returns the sorted names of the lite queues of `parent`, or of all topics.
     #[must_use]
     pub fn lite_queues(&self, parent: Option<&str>) -> Vec<Arc<str>> {
         self.shared.queues.lite_queue_names(parent)
     }
 
-    /// Whether there are fewer such queues than `limit`, or this one is among them.
+    /// Returns whether `queue` already exists or there are fewer than `limit` lite queues.
     #[must_use]
     pub fn has_capacity_for_lite(&self, queue: &str, limit: usize) -> bool {
         topic_count(&self.shared) < limit || self.shared.queues.get(queue, LITE_QUEUE).is_some()
     }
 
-    /// Tells such a queue from an earlier or later one of the same name, as long as the store is open.
+    /// Returns a number that distinguishes a lite queue from earlier or later ones of the same name while the store is
+    /// open.
     #[must_use]
     pub fn lite_serial(&self, queue: &str) -> Option<u64> {
         self.shared.queues.get(queue, LITE_QUEUE).map(|queue| queue.serial)

@@ -1,8 +1,8 @@
-//! Records that delete lite topics. Only the leader writes them, and every copy of the log carries them out where it
-//! dispatches them, in recovery too. So all replicas have the same lite topics, whatever their clocks say.
+//! Records that delete lite topics. Only the leader writes them, and every replica applies them during dispatch and
+//! recovery. All replicas therefore have the same lite topics, regardless of their clocks.
 //!
 //! A record is a message in [`LITE_DELETIONS`] of [`topic_name::LITE_JOURNAL`] with one [`LiteDeletion`] on each line.
-//! Java and older releases store it and ignore it; they go on expiring lite topics by themselves.
+//! Java and older releases store it but ignore it, and keep expiring lite topics on their own.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub enum LiteDeletion<'a> {
     Expired {
         /// The name of its queue.
         queue: &'a str,
-        /// Where the queue ended at the decision.
+        /// The queue's max offset when the expiry was decided.
         end: QueueOffset,
     },
     /// This parent topic was deleted, and all its lite topics with it.
@@ -61,8 +61,8 @@ impl fmt::Display for LiteDeletion<'_> {
     }
 }
 
-/// Removes the queues that a record deletes. Returns each name with the number of units that memory held for it; the
-/// caller has their files deleted.
+/// Removes the queues that a record deletes. Returns each name with its number of in-memory entries. The caller must
+/// schedule the deletion of their files.
 pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL || record.queue_id != LITE_DELETIONS || corruption::is_lost(record) {
         return Vec::new();

@@ -1,5 +1,5 @@
-//! The next number of each queue when a follower becomes leader: the queues know it, except for records that are not
-//! dispatched yet, which are looked through.
+//! Determines each queue's next offset when a follower becomes leader. The queues cover the dispatched records, and the
+//! rest of the log is scanned.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
@@ -18,23 +18,24 @@ use crate::store::error::Error;
 use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
-/// The numbers that follow the records up to a position.
+/// The next offset of each queue, given the records up to `end`.
 pub(crate) struct NextOffsets {
-    /// The log ended here.
+    /// End of the log at the time of the scan.
     pub(crate) end: PhysicalOffset,
-    /// Each queue with its next number and the position of its last record or tombstone.
+    /// Each queue with its next offset and the position of its last record or tombstone.
     queues: Vec<(Arc<Queue>, QueueOffset, PhysicalOffset)>,
-    /// Changes of the tables of the group among the records: where each starts, and the record.
+    /// The DLedger metadata change records found by the scan, each with its position.
     pub(crate) metadata_changes: Vec<(PhysicalOffset, Bytes)>,
 }
 
 impl NextOffsets {
-    /// All records up to `end` are in their queues.
+    /// Creates the result for a log in which all records up to `end` are dispatched.
     pub(crate) fn all_dispatched(end: PhysicalOffset) -> NextOffsets {
         NextOffsets { end, queues: Vec::new(), metadata_changes: Vec::new() }
     }
 
-    /// All queues assign from here on. Dispatch went on during the count, up to `dispatched`, and may have removed queues.
+    /// Sets the offset from which each queue assigns. Dispatch continued up to `dispatched` during the scan, and may
+    /// have removed queues.
     pub(crate) fn apply(&self, shared: &Shared, dispatched: PhysicalOffset) {
         shared.queues.all().iter().for_each(|queue| queue.assign_from_end());
         for (queue, next, last) in &self.queues {
@@ -47,8 +48,8 @@ impl NextOffsets {
     }
 }
 
-/// Looks through the records from `from`, the first that is not dispatched, to the end of the log. Records of `deleted`
-/// topics before their positions have no queue.
+/// Scans the records from `from`, the first undispatched one, to `to`. Skips records of `deleted` topics that precede
+/// the topic's deletion.
 pub(crate) fn scan_next_offsets(
     shared: &Shared,
     from: PhysicalOffset,
@@ -64,7 +65,7 @@ pub(crate) fn scan_next_offsets(
         if record.topic == TOPIC_TOMBSTONES
             && let Some(topic) = tombstones::deleted_topic(record)
         {
-            // The topic counts from 0 again. Dispatch may already have removed queues that were counted here.
+            // The topic's offsets restart at 0. Dispatch may already have removed queues that this scan has seen.
             let counted = queues.values().map(|(queue, ..)| queue).filter(|queue| *queue.topic == *topic);
             let restarted: Vec<_> = counted.cloned().chain(shared.queues.of_topic(topic)).collect();
             for queue in restarted {

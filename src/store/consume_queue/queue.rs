@@ -1,27 +1,27 @@
-//! One consume queue: where the messages of one queue stand in the log, 20 bytes each (Java: `ConsumeQueue`).
+//! One consume queue: a 20-byte entry (`Unit`) per message that locates it in the commit log (Java: `ConsumeQueue`).
 //!
 //! ```text
 //!   min                 file_end            max
-//!    |   units in files    |   units in memory (tail)   |
+//!    |  entries in files   |  entries in memory (tail)  |
 //!    +---------------------+----------------------------+
 //! ```
 //!
-//! A unit leaves the tail only after it is in the file, so a reader who sees `file_end` under the lock finds every unit
-//! on one side or the other and may read the file without the lock.
+//! An entry leaves the tail only after it is in the file. A reader that reads `file_end` under the lock therefore finds
+//! every entry on one side or the other, and may read the file without the lock.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::tail::{Slabs, Tail};
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 
-/// Bytes of one unit.
+/// Size of one consume queue entry.
 pub(crate) const UNIT_BYTES: usize = 20;
 
-/// Units that may be filled with blanks when the log itself jumps; a longer jump starts the queue anew.
+/// Largest jump in queue offsets that is filled with blank entries. A larger jump restarts the queue at the new offset.
 pub(crate) const GAP_UNITS_MAX: i64 = 1 << 20;
 
-/// A tail of so many units is long: worth a write of its own. A shorter one waits until the queues are settled, for nothing
-/// needs it in the file before.
+/// A tail with this many entries is long, meaning worth a write of its own. Shorter tails wait until all tails are
+/// written, since nothing needs them in the file earlier.
 const TAIL_UNITS_LONG: usize = 64;
 
 /// One entry of a consume queue.
@@ -36,15 +36,15 @@ pub struct Unit {
 }
 
 impl Unit {
-    /// Fills the units before the first one of a queue that does not start at 0.
+    /// Filler for offsets without a message, such as those before the first entry of a queue that does not start at 0.
     pub(super) const BLANK: Unit = Unit { physical: PhysicalOffset(0), size: i32::MAX, tags_code: 0 };
 
-    /// Whether it stands for no message.
+    /// Returns whether this is a filler entry without a message.
     pub(crate) fn is_blank(&self) -> bool {
         *self == Unit::BLANK
     }
 
-    /// Whether somebody wrote it: the space after the last unit is zero.
+    /// Returns whether this entry was written. The file is all zeros after the last entry.
     pub(super) fn is_written(&self) -> bool {
         self.physical.0 >= 0 && self.size > 0
     }
@@ -70,7 +70,7 @@ impl Unit {
     }
 }
 
-/// What a queue holds: `min` is the first readable message, `max` the next one to come.
+/// The offset range of a queue: `min` is the first readable message, and `max` is the offset of the next message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Range {
     /// The oldest message whose record is still in the log.
@@ -83,62 +83,64 @@ pub struct Range {
 pub(crate) struct Queue {
     pub(crate) topic: Arc<str>,
     pub(crate) id: QueueId,
-    /// Names its files among the open ones; a queue made anew after its topic was deleted has another number.
+    /// Identifies the queue's files in the open file cache. A queue that is recreated after its topic was deleted gets
+    /// a new serial.
     pub(crate) serial: u64,
     state: Mutex<State>,
 }
 
-/// Kept small: ten thousand topics have forty thousand of these.
+/// The mutable state of a queue. Kept small, because ten thousand topics have forty thousand queues.
 #[derive(Debug)]
 struct State {
     min: i64,
-    /// Where the record of `min` starts; tells whether retention can have moved `min`.
+    /// Physical offset of the record at `min`. Shows whether retention may have deleted that record.
     min_physical: i64,
     file_end: i64,
     tail: Tail,
-    /// First unit of the oldest file; none when there is no file yet.
+    /// Queue offset at which the oldest file starts, or `None` if there is no file yet.
     first_file: Option<i64>,
     /// The offset for the next message that is appended to the log, at or above `max`.
     next_offset: i64,
-    /// Records before `next` were counted that may not be here yet. Not of a queue that was made anew since: it has nothing but what is here.
+    /// Whether `next_offset` accounts for records that may not be dispatched yet (see `assign_from`). False for a queue
+    /// created since then, which has only its dispatched entries.
     has_counted_offsets: bool,
-    /// Where it ends as another broker says (end_offsets.rs); 0 when none does.
+    /// The max offset reported by another broker (see `end_offsets.rs`), or 0 if there is none.
     reported_end: i64,
-    /// Its topic was deleted; jobs that still hold it must leave its files alone.
+    /// Whether the topic was deleted. Jobs that still hold the queue must not touch its files.
     deleted: bool,
-    /// How often its end went back: what was taken of the queue before must not be put into effect.
+    /// Number of truncations. Work based on an earlier state of the queue is discarded if this has changed.
     truncations: u32,
-    /// It is on the list of queues with units in memory.
+    /// Whether the queue is on the list of queues with entries in memory.
     is_dirty: bool,
-    /// It is on the list of queues with long tails.
+    /// Whether the queue is on the list of queues with long tails.
     is_long: bool,
-    /// It was last written because its tail was long, not because all were.
+    /// Whether the queue was last written because its tail was long, rather than in a write of all tails.
     is_busy: bool,
 }
 
-/// What recovery found of a queue on disk.
+/// The bounds of a queue as recovery found them on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LoadedQueue {
-    /// First unit of the oldest file.
+    /// Queue offset at which the oldest file starts.
     pub(crate) first_file: Option<i64>,
-    /// One after the last good unit.
+    /// Queue offset after the last valid entry.
     pub(crate) end: i64,
-    /// First unit that points into the log.
+    /// Queue offset of the first entry whose record is still in the log.
     pub(crate) min: i64,
-    /// Its record's position; the log's end when there is none.
+    /// Physical offset of the record at `min`, or `i64::MAX` if the queue is empty.
     pub(super) min_physical: i64,
 }
 
-/// Units to write into a queue's files.
+/// Entries to write to a queue's files.
 pub(crate) struct QueueWrite {
     pub(crate) queue: Arc<Queue>,
-    /// Queue offset of the first unit.
+    /// Queue offset of the first entry.
     pub(crate) from: i64,
-    /// The units as they will stand in the file.
+    /// The entries in file format.
     pub(crate) bytes: Vec<u8>,
-    /// The queue has no file yet: units before `from` in its file must become blanks.
+    /// Whether the queue has no file yet. If so, the file is filled with blank entries up to `from`.
     pub(crate) is_first_write: bool,
-    /// As of the look at the queue.
+    /// The queue's truncation count when this write was prepared.
     truncations: u32,
 }
 
@@ -146,56 +148,57 @@ pub(crate) struct QueueWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TailSelection {
     All,
-    /// Those that are worth a write: of ten thousand topics with a message now and then, none.
+    /// Only tails of at least `TAIL_UNITS_LONG` entries. This skips topics that get only an occasional message.
     Long,
 }
 
-/// The lists a queue must be put on, for it is not on them.
+/// The write lists to which a queue must be added because it is not on them yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WriteLists {
-    /// Queues with units in memory.
+    /// The list of queues with entries in memory.
     pub(crate) dirty: bool,
-    /// Queues with long tails.
+    /// The list of queues with long tails.
     pub(crate) long: bool,
 }
 
-/// A message behind it would have no place in a file: such a number is damaged.
+/// Larger offsets are corrupt, because their byte position in the queue's files would overflow.
 const QUEUE_OFFSET_MAX: i64 = i64::MAX / UNIT_BYTES as i64;
 
-/// Where the numbers of records come from, and so what a number means that does not follow the last one.
+/// The origin of a record's queue offset, which determines how a non-consecutive offset is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OffsetSource {
-    /// This store assigned them: none is missing and none comes twice.
+    /// This store assigned the offset, so gaps and duplicates are errors.
     Local,
-    /// A master did: its log is what there is.
+    /// The master assigned the offset. Its log is authoritative, so the queue adapts to any jump.
     Replicated,
-    /// A former master did; behind its records this store assigns numbers already.
+    /// A former master assigned the offset, and this store already assigns offsets to later records.
     Inherited,
-    /// Recovery reads it in a log that may be damaged: only 0 needs no second look, for a topic that was made anew.
+    /// Recovery read the offset from a log that may be corrupt. Only a restart at 0, as for a recreated topic, is
+    /// accepted without further checks.
     Recovered,
 }
 
-/// What became of a unit.
+/// The outcome of adding an entry to a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PushOutcome {
-    /// It stands at the end.
+    /// The entry was added at the end.
     Appended,
-    /// The queue had older units than its number says: the topic was deleted and made anew; they are gone now, except that
-    /// the files still hold them.
+    /// The queue dropped entries to continue at this offset, as when its topic was deleted and recreated. The files
+    /// still contain the dropped entries.
     Restarted,
-    /// The unit's number does not follow: units are missing, or would come twice. Nothing was changed.
+    /// The offset is not the next one, so entries would be missing or duplicated. The queue is unchanged.
     Gap {
-        /// The number that would have followed.
+        /// The offset that the queue expected.
         expected: i64,
     },
 }
 
-/// What a push did.
+/// The result of `Queue::push`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PushResult {
     pub(crate) outcome: PushOutcome,
     pub(crate) lists: WriteLists,
-    /// Units in memory, more or less than before.
+    /// Change in the number of in-memory entries.
     pub(crate) tail_growth: isize,
 }
 
@@ -207,7 +210,7 @@ impl Queue {
 
     /// A queue as recovery found it.
     pub(crate) fn loaded(topic: Arc<str>, id: QueueId, serial: u64, on_disk: LoadedQueue) -> Queue {
-        assert!(on_disk.min <= on_disk.end, "a queue begins before it ends");
+        assert!(on_disk.min <= on_disk.end, "a queue's min offset must not exceed its max offset");
         let state = State {
             min: on_disk.min,
             min_physical: on_disk.min_physical,
@@ -231,12 +234,12 @@ impl Queue {
         Range { min: QueueOffset(state.min), max: QueueOffset(state.max()) }
     }
 
-    /// The offset for the next message of the log; moves on.
+    /// Assigns the offset for the next message appended to the log.
     pub(crate) fn assign(&self) -> QueueOffset {
         self.assign_many(1)
     }
 
-    /// The offset for the first of so many.
+    /// Assigns `count` consecutive offsets and returns the first.
     pub(crate) fn assign_many(&self, count: usize) -> QueueOffset {
         let mut state = self.lock();
         let first = state.next_offset;
@@ -244,31 +247,31 @@ impl Queue {
         QueueOffset(first)
     }
 
-    /// The next one, without moving on.
+    /// Returns the next offset without assigning it.
     pub(crate) fn next_offset(&self) -> QueueOffset {
         QueueOffset(self.lock().next_offset)
     }
 
-    /// The next number, if this store may have counted messages that lie behind the record being dispatched.
+    /// Returns the next offset to assign, if it may account for messages that follow the record being dispatched.
     pub(super) fn next_offset_if_ahead(&self, offset_source: OffsetSource) -> Option<QueueOffset> {
         let state = self.lock();
         let is_ahead = match offset_source {
             OffsetSource::Replicated | OffsetSource::Recovered => false,
             OffsetSource::Local => state.next_offset != state.max(),
-            // A former master may have begun the queue again and reached the same number.
+            // A former master may have restarted the queue and reached the same offset again.
             OffsetSource::Inherited => state.next_offset != state.max() || state.has_counted_offsets,
         };
         is_ahead.then_some(QueueOffset(state.next_offset))
     }
 
-    /// Takes back the newest assignment: its message was not written.
+    /// Releases the most recently assigned offset because its message was not written.
     pub(crate) fn unassign(&self, offset: QueueOffset) {
         let mut state = self.lock();
-        assert_eq!(state.next_offset, offset.0 + 1, "offsets are taken back newest first");
+        assert_eq!(state.next_offset, offset.0 + 1, "offsets are released newest first");
         state.next_offset = offset.0;
     }
 
-    /// Adds the unit of message number `offset`.
+    /// Adds the entry for the message at queue offset `offset`.
     pub(crate) fn push(
         &self,
         offset: QueueOffset,
@@ -290,53 +293,54 @@ impl Queue {
         match offset_source {
             OffsetSource::Replicated | OffsetSource::Recovered => state.next_offset = state.max(),
             OffsetSource::Local => {
-                assert!(state.next_offset >= state.max(), "numbers are assigned before they are dispatched")
+                assert!(state.next_offset >= state.max(), "offsets are assigned before they are dispatched")
             }
-            // A restart that is not dispatched yet may be what is counted from.
+            // Keep `next_offset`: it may be based on a queue restart that is not dispatched yet.
             OffsetSource::Inherited if state.has_counted_offsets => {}
-            // Its topic was deleted by one of those records: nothing is assigned before the last of them is here.
+            // An inherited record deleted the topic, so this store assigns no offset in it until the last inherited
+            // record is dispatched.
             OffsetSource::Inherited => state.next_offset = state.max(),
         }
         let tail_growth = state.tail.len().cast_signed() - before.cast_signed();
         PushResult { outcome, lists: state.mark_listed(), tail_growth }
     }
 
-    /// Numbers are assigned from here on: a master's records up to `offset` are in the log, not all of them in the queue.
+    /// Starts assigning at `offset`. The former master's records below it are in the log, but not all are dispatched.
     pub(super) fn assign_from(&self, offset: QueueOffset) {
         let mut state = self.lock();
         (state.next_offset, state.has_counted_offsets) = (offset.0, true);
     }
 
-    /// The same when all of them are in the queue.
+    /// Starts assigning at the max offset, for a queue whose records are all dispatched.
     pub(super) fn assign_from_end(&self) {
         let mut state = self.lock();
         (state.next_offset, state.has_counted_offsets) = (state.max(), false);
     }
 
-    /// Another broker says that the queue ends there; 0 when it says nothing.
+    /// Sets the max offset reported by another broker. 0 means that none was reported.
     pub(super) fn set_reported_end(&self, end: i64) {
         self.lock().reported_end = end;
     }
 
-    /// What it was told, as long as its files do not say where it ends.
+    /// Returns the reported max offset, as long as the queue has no file of its own.
     pub(super) fn reported_end(&self) -> Option<i64> {
         let state = self.lock();
         (state.reported_end > 0 && state.first_file.is_none()).then_some(state.reported_end)
     }
 
-    /// Where it ends, when none of its messages is in the log any more.
+    /// Returns the max offset if all of the queue's messages have expired.
     pub(super) fn expired_end(&self) -> Option<i64> {
         let state = self.lock();
         (state.min == state.max() && state.min > 0).then_some(state.min)
     }
 
-    /// Whether it has such an end, and was not told of that one.
+    /// Returns whether all messages have expired and the max offset differs from the reported one.
     pub(super) fn has_unreported_end(&self) -> bool {
         self.expired_end().is_some_and(|end| end != self.lock().reported_end)
     }
 
-    /// A queue of which nothing is here goes on where it is said to end, once this store numbers its messages. While a master does, it is empty: what is
-    /// still to come must not look as if it had expired.
+    /// Moves a queue without local data to its reported max offset when this store leads. On a follower the queue
+    /// returns to 0, so that messages still to be replicated do not appear expired.
     pub(crate) fn adopt_reported_end(&self, is_leader: bool) {
         let mut state = self.lock();
         if !state.has_no_data() || state.has_counted_offsets {
@@ -350,19 +354,19 @@ impl Queue {
         (state.min, state.file_end, state.next_offset) = (end, end, end);
     }
 
-    /// Where it ends as far as anybody has said.
+    /// Returns the max offset, using the reported one for a queue without local data.
     pub(crate) fn known_end(&self) -> i64 {
         let state = self.lock();
         if state.has_no_data() { state.max().max(state.reported_end) } else { state.max() }
     }
 
-    /// Numbers that its messages here have counted.
+    /// Returns the max offset according to local data only, or 0 if there is none.
     pub(crate) fn message_count(&self) -> i64 {
         let state = self.lock();
         if state.has_no_data() { 0 } else { state.max() }
     }
 
-    /// The log was cut back: forgets the units from `offset` on and returns how many of them were in memory.
+    /// Drops the entries from `offset` on after a log truncation, and returns how many of them were in memory.
     pub(crate) fn truncate(&self, offset: i64) -> usize {
         let mut state = self.lock();
         let before = state.tail.len();
@@ -371,18 +375,18 @@ impl Queue {
         before - state.tail.len()
     }
 
-    /// How often the end went back.
+    /// Returns how often the queue was truncated or restarted.
     pub(crate) fn truncations(&self) -> u32 {
         self.lock().truncations
     }
 
-    /// Whether units of the file that starts with `unit` are in the queue.
+    /// Returns whether the file that starts at queue offset `unit` holds entries of this queue.
     pub(crate) fn uses_file(&self, unit: i64) -> bool {
         let state = self.lock();
         state.first_file.is_some_and(|first| first <= unit) && unit < state.file_end
     }
 
-    /// The lists to put the queue on that was taken from one for nothing: a write before its own failed.
+    /// Returns the lists to which the queue must be added again after it was taken from one but not written.
     pub(crate) fn relist(&self, taken_from: TailSelection) -> WriteLists {
         let mut state = self.lock();
         match taken_from {
@@ -392,8 +396,8 @@ impl Queue {
         state.mark_listed()
     }
 
-    /// The units of the tail, for writing them into the file, if there are any and they are due. The queue was taken from the
-    /// list and is put there again by the next unit.
+    /// Returns the tail's entries for writing, if there are enough for `selection`. Marks the queue as taken off that
+    /// write list, so that a later push adds it again.
     pub(crate) fn prepare_write(self: &Arc<Self>, selection: TailSelection) -> Option<QueueWrite> {
         let mut state = self.lock();
         let min_units = match selection {
@@ -419,22 +423,22 @@ impl Queue {
         })
     }
 
-    /// The units are in files, the first of which starts with unit `file_base`. Returns how many have left memory by this: none
-    /// of a queue that was deleted or cut meanwhile.
+    /// Records that `write` is in the files, the first of which starts at queue offset `file_base`. Returns how many
+    /// entries left memory, which is 0 if the queue was deleted or truncated in the meantime.
     pub(crate) fn complete_write(&self, write: &QueueWrite, file_base: i64) -> usize {
         let mut state = self.lock();
         if state.deleted || state.truncations != write.truncations {
             return 0;
         }
         let units = write.bytes.len() / UNIT_BYTES;
-        assert!(units <= state.tail.len(), "only units of the tail are written");
+        assert!(units <= state.tail.len(), "only entries of the tail are written");
         state.tail.remove_first(units);
         state.file_end += i64::try_from(units).unwrap_or(0);
         state.first_file.get_or_insert(file_base);
         units
     }
 
-    /// Its topic was deleted; returns the number of units that memory held for it.
+    /// Marks the queue as deleted and returns the number of entries that it held in memory.
     pub(crate) fn delete(&self) -> usize {
         let mut state = self.lock();
         state.deleted = true;
@@ -448,12 +452,13 @@ impl Queue {
         self.lock().deleted
     }
 
-    /// Number of units in memory.
+    /// Returns the number of entries in memory.
     pub(super) fn tail_len(&self) -> usize {
         self.lock().tail.len()
     }
 
-    /// The units from `from` on that are in memory, at most `count`, and how many units to read from the files before.
+    /// Locates up to `count` entries starting at `from`: how many must be read from files, and the in-memory entries
+    /// that follow them.
     pub(crate) fn locate_units(&self, from: i64, count: usize) -> UnitLocations {
         let state = self.lock();
         let in_files = usize::try_from(state.file_end - from).unwrap_or(0).min(count);
@@ -464,28 +469,30 @@ impl Queue {
         UnitLocations { in_files, tail, truncations: state.truncations }
     }
 
-    /// Whether `min` may point below `first`, the oldest byte of the log.
+    /// Returns whether the record at `min` may lie before `log_start`.
     pub(crate) fn needs_new_min(&self, log_start: PhysicalOffset) -> bool {
         let state = self.lock();
         state.min < state.max() && state.min_physical < log_start.0
     }
 
-    /// Retention moved the beginning; never backwards, and not of a queue that was cut since the look at it.
+    /// Advances the min offset after retention. Never moves it back, and does nothing if the truncation count is no
+    /// longer `truncations`.
     pub(super) fn set_min(&self, min: i64, min_physical: i64, truncations: u32) {
         let mut state = self.lock();
         if state.truncations != truncations {
             return;
         }
         if min > state.min {
-            assert!(min <= state.max(), "a queue begins before it ends");
+            assert!(min <= state.max(), "a queue's min offset must not exceed its max offset");
             state.min = min;
         }
-        // Messages that came meanwhile are behind `min`, but where the first of them is was not looked at: look next time.
+        // If messages arrived after the caller found the queue empty, the position of the first one is unknown. 0
+        // forces a lookup next time.
         let is_position_known = state.min == state.max() || min_physical != i64::MAX;
         state.min_physical = if is_position_known { min_physical } else { 0 };
     }
 
-    /// One after the last unit that is in a file.
+    /// Returns the queue offset after the last entry that is in a file.
     pub(crate) fn file_end(&self) -> i64 {
         self.lock().file_end
     }
@@ -494,7 +501,8 @@ impl Queue {
         self.lock().first_file
     }
 
-    /// Retention is about to delete the files before this one; not of a queue that was cut since the look at it.
+    /// Sets the oldest file before retention deletes the earlier ones. Returns `false` and does nothing if the
+    /// truncation count is no longer `truncations`.
     pub(super) fn set_first_file(&self, unit: i64, truncations: u32) -> bool {
         let mut state = self.lock();
         if state.truncations == truncations {
@@ -508,11 +516,11 @@ impl Queue {
     }
 }
 
-/// Where a range of units is.
+/// A range of entries, split into the part in files and the part in memory.
 pub(crate) struct UnitLocations {
     pub(crate) in_files: usize,
     pub(crate) tail: Vec<Unit>,
-    /// As of the look at the queue: what the files hold counts only while it is the same.
+    /// The truncation count at the time of the lookup. Entries read from files are valid only if it is unchanged.
     pub(crate) truncations: u32,
 }
 
@@ -523,7 +531,7 @@ impl State {
         WriteLists { dirty, long }
     }
 
-    /// Whether there is neither a unit nor a file that says where it ends.
+    /// Returns whether the queue has neither a file nor an entry in memory.
     fn has_no_data(&self) -> bool {
         self.first_file.is_none() && self.tail.is_empty()
     }
@@ -532,7 +540,7 @@ impl State {
         self.file_end + i64::try_from(self.tail.len()).unwrap_or(0)
     }
 
-    /// Makes `offset` the number of the next unit, as far as the numbering allows.
+    /// Makes `offset` the offset of the next entry, if `offset_source` allows the jump.
     fn seek_to(&mut self, offset: i64, offset_source: OffsetSource, slabs: &Slabs) -> PushOutcome {
         let expected = self.max();
         if offset == expected {
@@ -542,7 +550,7 @@ impl State {
             return PushOutcome::Gap { expected };
         }
         if offset > expected && self.min == expected {
-            // Nothing readable before it: a queue may start anywhere, its older messages were deleted.
+            // An empty queue may continue at any later offset, since the messages before it were deleted.
             let had_units = self.first_file.is_some() || !self.tail.is_empty();
             self.restart(offset);
             return if had_units { PushOutcome::Restarted } else { PushOutcome::Appended };
@@ -565,7 +573,7 @@ impl State {
         }
     }
 
-    /// Forgets all units; the next one has number `offset`.
+    /// Drops all entries and continues at `offset`.
     fn restart(&mut self, offset: i64) {
         self.tail.clear();
         self.min = offset;
@@ -574,7 +582,7 @@ impl State {
         self.truncations = self.truncations.wrapping_add(1);
     }
 
-    /// Forgets the units from `offset` on.
+    /// Drops the entries from `offset` on.
     fn truncate(&mut self, offset: i64) {
         let keep = usize::try_from(offset - self.file_end).unwrap_or(0);
         self.tail.truncate(keep);

@@ -1,4 +1,4 @@
-//! The files of consume queues as they are found: loading at start, and erasing what is no unit.
+//! Loading of consume queue files at startup, and removal of stale entries from them.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
@@ -12,7 +12,7 @@ use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::FileId;
 
-/// The same where the number is likely near `low`: it is looked for in steps that double.
+/// Like `partition_point`, but uses exponential search because the result is likely to be near `low`.
 fn partition_point_near<E>(mut low: i64, high: i64, mut before: impl FnMut(i64) -> Result<bool, E>) -> Result<i64, E> {
     let mut step = 1;
     while low < high {
@@ -26,19 +26,19 @@ fn partition_point_near<E>(mut low: i64, high: i64, mut before: impl FnMut(i64) 
     Ok(low)
 }
 
-/// Units of one queue while it is loaded, read by pages: of ten thousand topics with few messages each queue costs one read.
-/// The files do not stay open, or they would push out each other.
+/// Reads a queue's entries page by page during loading, so that a small queue costs one read. It bypasses the open file
+/// cache, which ten thousand topics would thrash.
 struct UnitPageReader<'a> {
     queues: &'a QueueTable,
     disk: &'a dyn Disk,
     queue: &'a Queue,
     file: Option<(i64, Arc<dyn File>)>,
-    /// Number of the first unit of the page.
+    /// Queue offset of the first entry of the current page.
     first_unit: i64,
     units: Vec<Unit>,
 }
 
-/// Units of a page; as many as fit into 4 KiB.
+/// Number of entries that fit into a 4 KiB page.
 const PAGE_UNITS: i64 = 4096 / UNIT_BYTES as i64;
 
 impl UnitPageReader<'_> {
@@ -49,7 +49,7 @@ impl UnitPageReader<'_> {
         Ok(usize::try_from(at - self.first_unit).map_or(Unit::BLANK, |index| self.units[index]))
     }
 
-    /// Reads the page with this unit.
+    /// Reads the page that contains queue offset `at`.
     fn read(&mut self, at: i64) -> Result<(), Error> {
         let file = self.queues.file_start(at);
         let unit_in_file = (at - file) / PAGE_UNITS * PAGE_UNITS;
@@ -69,12 +69,12 @@ impl UnitPageReader<'_> {
     }
 }
 
-/// Loading, at start when nobody else looks, and trimming.
+/// Loading, which runs at startup before there are readers, and trimming.
 impl QueueTable {
-    /// Finds all queues. Units that point at or behind `cut` are left out: recovery adds them from the log.
-    /// Returns the queues that had such units.
+    /// Loads all queues, leaving out entries that point at or after `recovery_start`, which recovery rebuilds from the
+    /// log. Returns the queues that had such entries.
     ///
-    /// Forty thousand queues are as many folders and files, so topics are loaded side by side.
+    /// Topics are loaded in parallel, because forty thousand queues mean as many directories and files.
     pub(crate) fn load(
         &self,
         disk: &dyn Disk,
@@ -104,7 +104,7 @@ impl QueueTable {
         for entry in disk.list(&dir).map_err(Error::io("list", &dir))?.iter().filter(|entry| entry.is_dir) {
             let Ok(id) = entry.name.parse() else { continue };
             let serial = self.serial.fetch_add(1, Ordering::Relaxed);
-            // Read through a queue object without state, so that reading has one path.
+            // An empty placeholder queue lets loading use the same file helpers as normal reads.
             let placeholder = Queue::new(Arc::clone(&name), QueueId(id), serial);
             let (found, is_shortened) = self.find_bounds(disk, &placeholder, recovery_start, log_start)?;
             let queue = Arc::new(Queue::loaded(Arc::clone(&name), QueueId(id), serial, found));
@@ -129,7 +129,8 @@ impl QueueTable {
         let mut reader = UnitPageReader { queues: self, disk, queue, file: None, first_unit: 0, units: Vec::new() };
         let is_valid = |unit: Unit| unit.is_written() && unit.physical < recovery_start;
         let mut used = files.len();
-        // Of files that were never durable any may have survived a power failure, so gaps between them mean nothing.
+        // Any subset of the files that were never fsynced may survive a power loss, so gaps among them are not an
+        // error.
         while used > 0 && !is_valid(reader.unit(files[used - 1])?) {
             used -= 1;
         }
@@ -146,17 +147,17 @@ impl QueueTable {
         Ok((LoadedQueue { first_file: Some(oldest), end, min, min_physical }, needs_trim))
     }
 
-    /// First file of the newest unbroken row that ends with the last of these files.
+    /// Returns the first file of the contiguous sequence that ends with the last of `files`.
     fn first_contiguous_file(&self, queue: &Queue, files: &[i64]) -> i64 {
         let gap = files.windows(2).rposition(|pair| pair[0] + self.file_units != pair[1]);
         if let Some(gap) = gap {
             let unit = files[gap] + self.file_units;
-            tracing::warn!(topic = %queue.topic, queue = queue.id.0, unit, "consume queue file missing, older ones ignored");
+            tracing::warn!(topic = %queue.topic, queue = queue.id.0, unit, "a consume queue file is missing; older files of the queue are ignored");
         }
         files[gap.map_or(0, |gap| gap + 1)]
     }
 
-    /// First units of the files of a queue, in order.
+    /// Returns the first queue offset of each of the queue's files, in order.
     fn list_files(&self, disk: &dyn Disk, queue: &Queue) -> Result<Vec<i64>, Error> {
         let mut files: Vec<i64> = Vec::new();
         for (bytes, entry) in self.list_entries(disk, queue)? {
@@ -173,8 +174,8 @@ impl QueueTable {
         Ok(files)
     }
 
-    /// The files with their offsets, by offset. An empty file was made and lost its length in a crash: nothing in it or behind
-    /// it was ever durable, so these go, and the log fills them again.
+    /// Lists the queue's files with their byte offsets, in order. An empty file lost its length in a crash, so neither
+    /// it nor any later file was ever durable. Those files are deleted and later rebuilt from the log.
     fn list_entries(&self, disk: &dyn Disk, queue: &Queue) -> Result<Vec<(i64, DirEntry)>, Error> {
         let dir = self.queue_dir(queue);
         let entries = disk.list(&dir).map_err(Error::io("list", &dir))?;
@@ -189,7 +190,7 @@ impl QueueTable {
         Ok(files)
     }
 
-    /// Erases everything on disk that is not a unit of the queue, so that neither Java nor a later start takes it for one.
+    /// Erases all data on disk that is not an entry of the queue, so that neither Java nor a later startup loads it.
     pub(crate) fn trim(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
         let dir = self.queue_dir(queue);
         let end = queue.file_end();
@@ -210,7 +211,7 @@ impl QueueTable {
         if removed { disk.sync_dir(&dir).map_err(Error::io("sync", &dir)) } else { Ok(()) }
     }
 
-    /// Whether anything stands at this place of a file.
+    /// Returns whether entry `at` of a file has any non-zero byte.
     fn has_data_at(&self, queue: &Queue, file: i64, at: i64) -> Result<bool, Error> {
         match self.read_file(queue, file, at, 1, ReadMode::Blocking) {
             Ok(units) => Ok(units.first().is_some_and(|unit| unit.to_bytes() != [0; UNIT_BYTES])),

@@ -18,23 +18,23 @@ use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
 
-/// A file that was written.
+/// A queue file that was written and needs an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WrittenFile {
-    /// Its first unit.
+    /// Queue offset at which the file starts.
     pub(crate) first_unit: i64,
-    /// It may have been made for this write: its folder must be synced, too.
+    /// Whether this write may have created the file, in which case its directory needs an fsync too.
     pub(crate) is_new: bool,
 }
 
-/// A written file of some queue.
+/// A written file together with its queue.
 #[derive(Clone)]
 pub(crate) struct QueueFile {
     pub(crate) queue: Arc<Queue>,
     pub(crate) file: WrittenFile,
 }
 
-/// The queues of one topic, by id. As a rule these count from 0, and a queue stands where its id says.
+/// The queues of one topic, sorted by id. Ids usually count up from 0, so the id is usually the index.
 #[derive(Default)]
 pub(crate) struct TopicQueues(Vec<(QueueId, Arc<Queue>)>);
 
@@ -47,7 +47,7 @@ impl TopicQueues {
         found.map(|(_, queue)| queue)
     }
 
-    /// Adds a queue, in the place of one with its id.
+    /// Adds a queue, replacing any with the same id.
     pub(crate) fn add(&mut self, queue: &Arc<Queue>) {
         match self.0.binary_search_by_key(&queue.id, |(id, _)| *id) {
             Ok(index) => self.0[index].1 = Arc::clone(queue),
@@ -64,25 +64,26 @@ impl TopicQueues {
     }
 }
 
-/// The queues by topic and id; readers find theirs without waiting for anything but another look-up.
+/// All queues by topic and id. The table's lock is never held across I/O.
 pub(crate) struct QueueTable {
     pub(crate) files: Arc<OpenFiles>,
     pub(crate) dir: PathBuf,
-    /// Units of one file.
+    /// Number of entries per file.
     pub(crate) file_units: i64,
     pub(crate) serial: AtomicU64,
     pub(crate) table: RwLock<HashMap<Arc<str>, TopicQueues>>,
-    /// Queues with units in memory, and some whose units have left it since.
+    /// Queues with entries in memory. May also contain queues that have been written since they were added.
     dirty: Mutex<Vec<Arc<Queue>>>,
-    /// Queues whose tails are worth a write; each is among the dirty ones as well.
+    /// Queues with tails long enough for a write of their own. Each is also in `dirty`.
     long: Mutex<Vec<Arc<Queue>>>,
-    /// Where the units in memory are.
+    /// The memory that holds the queues' tails.
     pub(crate) slabs: Slabs,
-    /// Topics whose folders are to be deleted: until then their new queues stay in memory, or they would be deleted, too.
+    /// Topics whose directories await deletion. Their recreated queues stay in memory until then, because new files
+    /// would be deleted too.
     pending_deletion: Mutex<BTreeSet<String>>,
-    /// Which of their ends are on disk as another broker has told them.
+    /// The saved max offsets that cannot be derived from the log.
     pub(crate) ends_file: QueueEndsFile,
-    /// Names in the table that are those of lite topics.
+    /// Number of lite topics in the table.
     pub(super) lite_count: AtomicUsize,
     removals: AtomicU64,
 }
@@ -125,7 +126,7 @@ impl QueueTable {
         table.get(topic).into_iter().flat_map(TopicQueues::iter).cloned().collect()
     }
 
-    /// Topics that have queues, by name.
+    /// Returns the sorted names of the topics that have queues.
     pub(crate) fn topics(&self) -> Vec<Arc<str>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         let mut topics: Vec<_> = table.keys().cloned().collect();
@@ -133,8 +134,8 @@ impl QueueTable {
         topics
     }
 
-    /// The queue, made if there is none, with the topic's `name` for a topic that had none. The name must have passed
-    /// `layout::check_topic`.
+    /// Returns the queue, creating it if needed. `name` supplies the shared name for a new topic. The topic must have
+    /// passed `layout::check_topic`.
     pub(crate) fn get_or_create(&self, topic: &str, queue: QueueId, name: impl FnOnce() -> Arc<str>) -> Arc<Queue> {
         if let Some(found) = self.get(topic, queue) {
             return found;
@@ -153,7 +154,8 @@ impl QueueTable {
         created
     }
 
-    /// Forgets a topic's queues and returns them; [`QueueTable::delete_files`] must follow.
+    /// Removes and returns a topic's queues, including its lite queues. The caller must then run
+    /// [`QueueTable::delete_files`].
     pub(crate) fn remove(&self, topic: &str) -> Vec<Arc<Queue>> {
         self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned());
         let removed = self.table.write().unwrap_or_else(PoisonError::into_inner).remove(topic);
@@ -169,11 +171,11 @@ impl QueueTable {
             .collect()
     }
 
-    /// Removes a topic's queues while the record that deletes them is dispatched. Returns the number of units that
-    /// memory held for them; [`QueueTable::delete_files`] must follow.
+    /// Removes a topic's queues while the record that deletes them is dispatched. Returns their number of in-memory
+    /// entries. The caller must then run [`QueueTable::delete_files`].
     ///
-    /// The next message makes a queue again and counts from 0. If the leader has numbered messages behind the record
-    /// already, the new queue begins with those numbers instead, so that no send has to wait for a deletion to commit.
+    /// The next message recreates a queue at offset 0. If the leader has already assigned offsets to messages after the
+    /// record, the new queue starts with those offsets instead, so that no send has to wait for a deletion to commit.
     pub(super) fn remove_at_record(&self, topic: &str, numbering: OffsetSource) -> usize {
         let mut units = 0;
         for old in self.remove(topic) {
@@ -185,17 +187,18 @@ impl QueueTable {
         units
     }
 
-    /// The queue that takes the place of a removed one.
+    /// Returns the queue that replaces a removed one, creating it if needed.
     pub(super) fn successor(&self, removed: &Queue) -> Arc<Queue> {
         self.get_or_create(&removed.topic, removed.id, || Arc::clone(&removed.topic))
     }
 
-    /// A name comes into the table.
+    /// Updates `lite_count` for a topic that is being added to the table.
     pub(super) fn count_if_lite(&self, topic: &str) {
         self.lite_count.fetch_add(usize::from(lite::split(topic).is_some()), Ordering::Relaxed);
     }
 
-    /// Names of the queues of the lite topics of one topic or of all, sorted. They go with their topic.
+    /// Returns the sorted names of the lite queues of `parent`, or of all topics. Lite queues are deleted with their
+    /// parent.
     pub(crate) fn lite_queue_names(&self, parent: Option<&str>) -> Vec<Arc<str>> {
         let matches_parent = |name: &&Arc<str>| {
             lite::split(name).is_some_and(|(owner_topic, _)| parent.is_none_or(|parent| parent == owner_topic))
@@ -210,7 +213,8 @@ impl QueueTable {
     pub(crate) fn delete_files(&self, disk: &dyn Disk, topic: &str) -> Result<(), Error> {
         let dir = self.dir.join(topic);
         let removed = disk.remove_dir(&dir).map_err(Error::io("delete", &dir));
-        // Also after a failure: no queue may be left out of a checkpoint for ever.
+        // Clear the pending state even after a failure, or the topic's queues would be excluded from checkpoints
+        // forever.
         let lite_queues: Vec<String> = {
             let (mut pending_deletion, prefix) =
                 (self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner), lite::queue_name(topic, ""));
@@ -225,7 +229,7 @@ impl QueueTable {
         self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner).contains(topic)
     }
 
-    /// Puts a queue on the lists that it has to be on since units were added.
+    /// Adds a queue to the given write lists.
     pub(crate) fn add_to_write_lists(&self, queue: &Arc<Queue>, lists: WriteLists) {
         if lists.dirty {
             self.dirty.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(queue));
@@ -235,7 +239,7 @@ impl QueueTable {
         }
     }
 
-    /// Takes the queues whose units are to be written; [`Queue::prepare_write`] must be asked of each.
+    /// Takes the list of queues to write. The caller must call [`Queue::prepare_write`] on each.
     pub(crate) fn take_write_list(&self, selection: TailSelection) -> Vec<Arc<Queue>> {
         let list = match selection {
             TailSelection::All => {
@@ -247,18 +251,18 @@ impl QueueTable {
         std::mem::take(&mut *list.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// At least the number of queues with units in memory.
+    /// Returns an upper bound on the number of queues with entries in memory.
     pub(crate) fn dirty_upper_bound(&self) -> i64 {
         let dirty = self.dirty.lock().unwrap_or_else(PoisonError::into_inner);
         i64::try_from(dirty.len()).unwrap_or(i64::MAX)
     }
 
-    /// Whether a tail is worth a write.
+    /// Returns whether any tail is long enough for a write of its own.
     pub(crate) fn has_long_tails(&self) -> bool {
         !self.long.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
-    /// Units that are not in files, of all queues.
+    /// Returns the total number of entries that are not yet in files.
     pub(crate) fn units_in_memory(&self) -> usize {
         let dirty = self.dirty.lock().unwrap_or_else(PoisonError::into_inner);
         dirty.iter().map(|queue| queue.tail_len()).sum()
@@ -274,13 +278,13 @@ impl QueueTable {
         self.removals.load(Ordering::Relaxed)
     }
 
-    /// Numbers that the messages of all queues have counted here, added up.
+    /// Returns the sum of `Queue::message_count` over all queues.
     pub(crate) fn message_count(&self) -> i64 {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         table.values().flat_map(TopicQueues::iter).map(|queue| queue.message_count()).sum()
     }
 
-    /// Messages that queues hold, of these topics.
+    /// Returns the number of unexpired messages in the topics that `includes_topic` selects.
     pub(crate) fn retained_messages(&self, includes_topic: impl Fn(&str) -> bool) -> i64 {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         let topics = table.iter().filter(|(topic, _)| includes_topic(topic));
@@ -296,7 +300,7 @@ impl QueueTable {
         self.lite_count.store(0, Ordering::Relaxed);
     }
 
-    /// All queues, by topic and id.
+    /// Returns all queues, sorted by topic and id.
     pub(crate) fn all(&self) -> Vec<Arc<Queue>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         let mut topics: Vec<_> = table.iter().collect();
@@ -304,12 +308,11 @@ impl QueueTable {
         topics.into_iter().flat_map(|(_, queues)| queues.iter().cloned()).collect()
     }
 
-    /// The folder of a queue.
     pub(crate) fn queue_dir(&self, queue: &Queue) -> PathBuf {
         layout::queue_dir(&self.dir, &queue.topic, queue.id.0)
     }
 
-    /// First unit of the file that holds `unit`.
+    /// Returns the first queue offset of the file that contains queue offset `unit`.
     pub(super) fn file_start(&self, unit: i64) -> i64 {
         unit - unit.rem_euclid(self.file_units)
     }
@@ -322,7 +325,8 @@ impl QueueTable {
         self.file_units.unsigned_abs() * UNIT_BYTES as u64
     }
 
-    /// Units from `from` on, at most `count`; fewer at the end of the queue, none below its beginning.
+    /// Reads up to `count` entries starting at `from`. Returns fewer at the end of the queue, and none if `from` is
+    /// before its first file.
     pub(crate) fn read(
         &self,
         queue: &Queue,
@@ -339,14 +343,14 @@ impl QueueTable {
             let wanted = (locations.in_files - units.len()).min(in_file);
             match self.read_file(queue, file, at - file, wanted, read_mode) {
                 Ok(more) => units.extend(more),
-                // Retention deleted the file since the look at the queue.
+                // Retention deleted the file after `locate_units`.
                 Err(ReadError::Failed(_)) if queue.first_file().is_some_and(|first| first > file) => return Ok(vec![]),
                 Err(ReadError::Failed(_)) if queue.truncations() != locations.truncations => return Ok(vec![]),
                 Err(error) => return Err(error),
             }
         }
         if locations.in_files > 0 && queue.truncations() != locations.truncations {
-            // The files may hold other units by now.
+            // The queue was truncated, so the files may now hold different entries.
             return Ok(vec![]);
         }
         units.extend(locations.tail);
@@ -380,7 +384,7 @@ impl QueueTable {
         }
     }
 
-    /// Writes units into the files; returns the files touched, for a later sync.
+    /// Writes entries to the queue's files and returns those files for a later fsync.
     pub(crate) fn write(&self, disk: &dyn Disk, write: &QueueWrite) -> Result<Vec<WrittenFile>, Error> {
         let mut written_files = Vec::new();
         let mut at = write.from;
@@ -401,7 +405,8 @@ impl QueueTable {
             bytes.extend_from_slice(current);
             let file_offset = (at - blanks - file).unsigned_abs() * UNIT_BYTES as u64;
             handle.write_all_at(file_offset, &bytes).map_err(Error::io("write", &path))?;
-            // A file with nothing but blanks may be of an earlier life, which ended before it had synced the folder.
+            // A file with only blank entries may be left from an earlier run that ended before it fsynced the
+            // directory.
             let is_new = at - blanks == file || at == write.queue.range().min.0;
             written_files.push(WrittenFile { first_unit: file, is_new });
             at += i64::try_from(current.len() / UNIT_BYTES).unwrap_or(0);
@@ -410,7 +415,7 @@ impl QueueTable {
         Ok(written_files)
     }
 
-    /// Syncs one file.
+    /// Fsyncs one queue file.
     pub(crate) fn sync(&self, queue: &Queue, file: i64) -> Result<(), Error> {
         let path = self.path_of(queue, file);
         let handle = self.files.get(FileId::Queue(queue.serial, file), &path, OpenMode::Existing)?;
@@ -427,7 +432,7 @@ impl QueueTable {
         Ok(newest)
     }
 
-    /// Moves the beginning of a queue to its first unit that points at or behind `first`.
+    /// Advances a queue's min offset to its first entry that points at or after `log_start`.
     pub(crate) fn advance_min(&self, queue: &Queue, log_start: PhysicalOffset) -> Result<(), Error> {
         let truncations = queue.truncations();
         let range = queue.range();
@@ -439,14 +444,14 @@ impl QueueTable {
         Ok(())
     }
 
-    /// Where the newest message of a queue lies.
+    /// Returns the physical offset of a queue's newest message.
     pub(crate) fn last_position(&self, queue: &Queue) -> Result<Option<PhysicalOffset>, Error> {
         let range = queue.range();
         let last = if range.min < range.max { self.read_one(queue, range.max.0 - 1)? } else { None };
         Ok(last.filter(|unit| !unit.is_blank()).map(|unit| unit.physical))
     }
 
-    /// The number of the first unit that points at or behind `end`; none when the queue has no such unit.
+    /// Returns the queue offset of the first entry that points at or after `end`, if there is one.
     pub(crate) fn first_offset_at_or_after(&self, queue: &Queue, end: PhysicalOffset) -> Result<Option<i64>, Error> {
         let range = queue.range();
         let is_before =
@@ -457,7 +462,7 @@ impl QueueTable {
         partition_point(range.min.0, range.max.0, is_before).map(Some)
     }
 
-    /// Deletes files all of whose units are before the beginning of the queue; the newest file stays.
+    /// Deletes the files that lie entirely before the queue's min offset. Always keeps the newest file.
     pub(crate) fn delete_expired(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
         let truncations = queue.truncations();
         let min = queue.range().min.0;
@@ -485,7 +490,8 @@ impl QueueTable {
     }
 }
 
-/// First number in `low..high` for which `before` does not hold; it holds for all smaller ones.
+/// Binary search: returns the first value in `low..high` for which `before` is false. `before` must be true for all
+/// smaller values and false for all larger ones.
 pub(crate) fn partition_point<E>(
     mut low: i64,
     mut high: i64,

@@ -1,11 +1,11 @@
-//! The newest units of a queue, which are in no file yet.
+//! The in-memory tail of a consume queue: its newest entries, which are not yet in a file.
 //!
 //! ```text
-//!  Slabs   |4 units of a|4 of b|16 of a|4 of c|16 of b|64 of a| room ...    one piece of memory for the tails of all queues
+//!  Slabs   |4 entries of a|4 of b|16 of a|4 of c|16 of b|64 of a| free ...    one allocation shared by all tails
 //! ```
 //!
-//! Forty thousand tails that grow and go one by one would leave holes all over the heap, in which everything else then lies.
-//! With the tails on the heap `_int_malloc` took 10 % of a send, with slabs it takes 6 %; with a single topic 3 %.
+//! Forty thousand separately allocated tails would fragment the heap and scatter all other allocations. With tails on
+//! the heap, `_int_malloc` took 10% of the time of a send. With slabs it takes 6%, compared with 3% for a single topic.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -13,14 +13,14 @@ use bytes::{Buf, BytesMut};
 
 use super::queue::{UNIT_BYTES, Unit};
 
-/// Bytes taken from the heap at a time. Only the pages that are used count.
+/// Size of one slab. Only the pages that are touched use physical memory.
 const SLAB_BYTES: usize = 256 << 10;
-/// Units of the smallest tail; each larger one has four times as many.
+/// Capacity of the smallest tail, in entries. Each growth step within the slabs quadruples it.
 const UNITS_MIN: usize = 4;
-/// A larger tail has memory of its own: it belongs to one of few busy queues, and is written soon.
+/// Larger tails get their own allocation. They belong to the few busy queues and are written soon.
 const SLAB_UNITS_MAX: usize = 64;
 
-/// Memory for the tails of a store. A slab is free again when no tail is left in it, at the latest when all have been written.
+/// Allocator for the tails of a store. A slab is freed when no tail uses it, at the latest once all tails are written.
 #[derive(Default)]
 pub(crate) struct Slabs {
     current: Mutex<BytesMut>,
@@ -37,20 +37,20 @@ impl Slabs {
         std::mem::replace(&mut *slab, rest)
     }
 
-    /// All tails are about to go, and no slab is to stay for the sake of those that come.
+    /// Drops the current slab before all tails are written, so that new tails do not keep it alive.
     pub(super) fn release_current(&self) {
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = BytesMut::new();
     }
 }
 
-/// Units in order, as they will stand in the file.
+/// Consecutive queue entries in file format.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     bytes: BytesMut,
 }
 
 impl Tail {
-    /// Number of units.
+    /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len() / UNIT_BYTES
     }
@@ -59,7 +59,8 @@ impl Tail {
         self.bytes.is_empty()
     }
 
-    /// Adds a unit. A tail that `is_busy` takes no memory from the slabs, which the tails of other queues would keep.
+    /// Appends an entry. A busy tail does not allocate from the slabs, because other queues' tails would keep that
+    /// memory alive after it is written.
     pub(crate) fn push(&mut self, unit: Unit, slabs: &Slabs, is_busy: bool) {
         if self.bytes.capacity() < self.bytes.len() + UNIT_BYTES {
             let units = (self.len() * 4).max(UNITS_MIN);
@@ -73,18 +74,18 @@ impl Tail {
         self.bytes.extend_from_slice(&unit.to_bytes());
     }
 
-    /// Units from the one with this index on, at most `count`.
+    /// Returns up to `count` entries after skipping the first `skip`.
     pub(crate) fn units(&self, skip: usize, count: usize) -> Vec<Unit> {
         let units = self.bytes.as_chunks::<UNIT_BYTES>().0;
         units.iter().skip(skip).take(count).map(Unit::from_bytes).collect()
     }
 
-    /// All of them, as they will stand in the file.
+    /// Returns all entries in file format.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Forgets the oldest units. A tail without any keeps no memory.
+    /// Removes the oldest `units` entries. An empty tail releases its memory.
     pub(super) fn remove_first(&mut self, units: usize) {
         self.bytes.advance(units * UNIT_BYTES);
         if self.is_empty() {
@@ -92,7 +93,7 @@ impl Tail {
         }
     }
 
-    /// Forgets all but the oldest units.
+    /// Keeps only the oldest `units` entries.
     pub(crate) fn truncate(&mut self, units: usize) {
         self.bytes.truncate(units * UNIT_BYTES);
     }

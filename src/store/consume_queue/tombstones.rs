@@ -1,12 +1,12 @@
-//! Where in the log topics were deleted.
+//! Topic tombstones: records that mark where in the commit log a topic was deleted.
 //!
-//! Timers, delayed messages and half messages wait in system topics, so they survive the deletion of their topic's queues. The deletion therefore appends
-//! a tombstone: a message of [`TOPIC_TOMBSTONES`] whose body is the topic's name. A waiting message that stands before a tombstone of its topic is
-//! dropped instead of being delivered or copied forward. Every replica has the tombstones with the log, and retention deletes a tombstone only after all
-//! records before it.
+//! Timers, delayed messages and half messages wait in system topics, so they survive the deletion of their topic's
+//! queues. The deletion therefore appends a tombstone: a message of [`TOPIC_TOMBSTONES`] whose body is the topic's
+//! name. A waiting message that precedes a tombstone of its topic is dropped instead of being delivered or copied
+//! forward. Tombstones are replicated with the log, and retention deletes a tombstone only after all records before it.
 //!
 //! A replica also deletes the topic's queues when it dispatches the tombstone. It cannot rely on its copy of the topic
-//! table, because the topic may have been created again before the next copy.
+//! table, because the topic may have been recreated before the next metadata sync.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,19 +24,19 @@ use crate::store::read::view::View;
 use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
-/// Tombstones that are remembered. With more within the retention time, the oldest are forgotten.
+/// Maximum number of tombstones kept in memory. If more are written within the retention time, the oldest are dropped.
 const TOMBSTONES_MAX: usize = 200_000;
 
-/// One read of the tombstones at startup.
+/// Size of each read when the tombstones are loaded at startup.
 const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 4_096, bytes: 1 << 20 };
 
-/// The topic that a tombstone names; none if the record is damaged.
+/// Returns the topic that a tombstone names, or `None` if the record is corrupt.
 pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
     str::from_utf8(tombstone.body).ok().filter(|_| !corruption::is_lost(tombstone))
 }
 
-/// Removes the queues of a tombstone's topic, if it has any. Returns the topic with the number of units that memory held
-/// for it; the caller has their files deleted.
+/// Removes the queues of a tombstone's topic, if it has any. Returns the topic with its number of in-memory entries.
+/// The caller must schedule the deletion of the files.
 pub(crate) fn apply(shared: &Shared, tombstone: &RecordView<'_>, numbering: OffsetSource) -> Option<(String, usize)> {
     // The leader that wrote the tombstone deleted the queues then. Those that it has now belong to a new topic.
     let topic =
@@ -50,7 +50,7 @@ pub(crate) struct Tombstones(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// In log order.
+    /// Position and topic of each tombstone, in log order.
     all: VecDeque<(PhysicalOffset, Arc<str>)>,
     newest: HashMap<Arc<str>, PhysicalOffset>,
     /// The log up to here was written by an earlier leader, and may hold tombstones that are not dispatched yet.
@@ -58,7 +58,7 @@ struct State {
 }
 
 impl Tombstones {
-    /// Reads those that recovery has left in their queue. Blocks.
+    /// Loads the tombstones from their consume queue after recovery. Blocks on I/O.
     pub(crate) fn load(view: &View) -> Result<(), Error> {
         let mut from = QueueOffset(0);
         loop {
@@ -76,14 +76,14 @@ impl Tombstones {
         }
     }
 
-    /// Remembers the next tombstone of the log, which begins at `first`.
+    /// Adds a dispatched tombstone and drops those before `log_start`.
     pub(crate) fn add(&self, record: &RecordView<'_>, log_start: PhysicalOffset) {
         if let Some(topic) = deleted_topic(record) {
             self.lock().add(record.physical_offset, topic.into(), log_start);
         }
     }
 
-    /// This store leads from `end` on.
+    /// Records that this store became leader when the log ended at `end`.
     pub(crate) fn set_inherited_end(&self, end: PhysicalOffset) {
         self.lock().inherited_end = end;
     }
@@ -126,7 +126,8 @@ impl State {
 }
 
 impl View {
-    /// Whether a dispatched tombstone of `topic` stands after `position`. None while the log of an earlier leader, which may hold one, is being dispatched.
+    /// Returns whether a dispatched tombstone of `topic` follows `position`. Returns `None` while records of an earlier
+    /// leader, which may include one, are still being dispatched.
     #[must_use]
     pub fn is_deleted_after(&self, topic: &str, position: PhysicalOffset) -> Option<bool> {
         self.shared.tombstones.lock().is_deleted_after(topic, position, self.dispatched())

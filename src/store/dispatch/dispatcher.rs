@@ -1,5 +1,6 @@
-//! From a record of the log to its unit, its keys and the news of its arrival (Java: `CommitLogDispatcherBuildConsumeQueue`,
-//! `CommitLogDispatcherBuildIndex`). The running store and recovery use the same code.
+//! Dispatch of one record: builds its consume queue entry, its index keys and its `Arrival` (Java:
+//! `CommitLogDispatcherBuildConsumeQueue`, `CommitLogDispatcherBuildIndex`). The running store and recovery use the
+//! same code.
 
 use std::sync::Arc;
 
@@ -22,19 +23,19 @@ use crate::store::index::Key;
 use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
-/// The topic of delayed messages; its units carry the due time instead of a tags code.
+/// The topic of delayed messages. Its queue entries hold the due time instead of a tags code.
 const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
-/// Between topic and tag in the index (5.5).
+/// The index type in tag keys, which have the form `topic#T#tag` (RocketMQ 5.5).
 const TAG_INDEX: &str = "T";
 
-/// A message became readable.
+/// Notification that a message has become readable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrival {
     /// Its topic.
     pub topic: Arc<str>,
     /// Its queue.
     pub queue: QueueId,
-    /// Its number in the queue.
+    /// Its queue offset.
     pub queue_offset: QueueOffset,
     /// Java's hash of its tags.
     pub tags_code: i64,
@@ -46,7 +47,7 @@ pub struct Arrival {
     pub physical: PhysicalOffset,
 }
 
-/// A record's queue misses messages before it.
+/// A mismatch between a record's queue offset and the offset that its queue expected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct QueueGap {
     pub(crate) topic: String,
@@ -55,45 +56,47 @@ pub(crate) struct QueueGap {
     pub(crate) found: QueueOffset,
 }
 
-/// What became of a record.
+/// The outcome of dispatching a record.
 pub(crate) enum Dispatched {
-    /// It stands in its queue.
+    /// The record was added to its queue.
     Readable(Enqueued),
-    /// It has no place in a queue (half or rolled back message, or a topic that cannot be a folder).
+    /// The record gets no queue entry: it is a half or rolled back message, or its topic is deleted or not a valid
+    /// directory name.
     Hidden,
 }
 
-/// A record in its queue.
+/// The result of adding a record to its queue.
 pub(crate) struct Enqueued {
     pub(crate) arrival: Arrival,
-    /// Units in memory, more or less than before.
+    /// Change in the number of in-memory entries.
     pub(crate) tail_growth: isize,
-    /// The queue lost units that its files still hold: its topic was deleted and made anew.
+    /// The queue, if it dropped entries that its files still hold because its topic was deleted and recreated.
     pub(crate) restarted: Option<Arc<Queue>>,
     /// The same record in the queue of its lite topic.
     pub(crate) lite: Option<Box<Enqueued>>,
 }
 
-/// Whether a record has a number in a queue: half and rolled back messages have none, but a lost one has.
+/// Returns whether a record has a queue offset. Half and rolled back messages have none, but a record that repair
+/// marked as lost keeps its offset.
 pub(crate) fn has_queue_offset(record: &RecordView<'_>) -> bool {
     let transaction = sys_flag::transaction(record.sys_flag);
     let hidden = transaction == sys_flag::TRANSACTION_ROLLBACK || transaction == sys_flag::TRANSACTION_PREPARED;
     (!hidden || corruption::is_lost(record)) && layout::check_topic(record.topic).is_ok()
 }
 
-/// The queue a record has its number in.
+/// Returns the record's queue, creating it if needed, or `None` if the record has no queue offset.
 pub(crate) fn queue_of(shared: &Shared, record: &RecordView<'_>) -> Option<Arc<Queue>> {
     has_queue_offset(record).then(|| shared.queues.get_or_create(record.topic, record.queue_id, || record.topic.into()))
 }
 
-/// Whether a record changes the tables of the DLedger group to which this log belongs.
+/// Returns whether a record changes the replicated metadata of this log's DLedger group.
 pub(crate) fn is_metadata_change(shared: &Shared, record: &RecordView<'_>) -> bool {
     shared.options.commits.is_some() && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
 }
 
-/// Forgets the queues that a record deletes, those of a topic or of lite topics: their older messages
-/// are dispatched, and what follows them counts from 0 again. Returns each topic with the number of units that memory
-/// held of it; their files are still to be deleted.
+/// Removes the queues that a record deletes, either of a topic or of lite topics. Their earlier messages are already
+/// dispatched, and later ones start at offset 0. Returns each topic with its number of in-memory entries. The caller
+/// must schedule the deletion of the files.
 pub(crate) fn remove_deleted_queues(
     shared: &Shared,
     record: &RecordView<'_>,
@@ -111,7 +114,7 @@ pub(crate) fn remove_deleted_queues(
     topic.map(remove_queues).into_iter().collect()
 }
 
-/// Adds a record to its queue, which may be `known` since the record was written, and to the index.
+/// Adds a record to its queue and to the index. `known_queue` saves the lookup if the queue was noted at append time.
 pub(crate) fn dispatch(
     shared: &Shared,
     record: &RecordView<'_>,
@@ -140,7 +143,7 @@ pub(crate) fn dispatch(
     Ok(dispatched)
 }
 
-/// What queue and index take from a message's properties.
+/// The tags code and index key hashes, precomputed from a message's properties.
 #[derive(Clone, Debug)]
 pub(crate) struct DispatchDigest {
     tags_code: i64,
@@ -148,7 +151,7 @@ pub(crate) struct DispatchDigest {
 }
 
 impl DispatchDigest {
-    /// None for a message of which dispatch has to know more.
+    /// Returns `None` for lite messages and special system topics, whose records dispatch must parse.
     pub(crate) fn new(topic: &str, properties: &[u8]) -> Option<DispatchDigest> {
         let props = DispatchProperties::parse(properties);
         let is_special = matches!(
@@ -169,7 +172,7 @@ impl DispatchDigest {
     }
 }
 
-/// As [`dispatch`], without a look at the record.
+/// Like [`dispatch`], but uses the precomputed digest instead of parsing the record.
 pub(super) fn dispatch_digested(
     shared: &Shared,
     assignment: &QueueAssignment,
@@ -198,13 +201,18 @@ fn enqueue_lite(
         {
             return None;
         }
-        // Java may have let the queue expire: what the log says counts.
+        // Java may have expired the lite queue, so accept whatever offset the log has.
         OffsetSource::Recovered => OffsetSource::Replicated,
         offset_source => offset_source,
     };
     let enqueued = enqueue(shared, (&lite::queue(shared, name), offset), record, props, offset_source);
     enqueued
-        .inspect_err(|gap| tracing::error!(?gap, "a message is missing in the queue of its lite topic"))
+        .inspect_err(|gap| {
+            tracing::error!(
+                ?gap,
+                "a message was not added to its lite topic's queue because its offset does not follow the previous one"
+            )
+        })
         .ok()
         .map(Box::new)
 }
@@ -252,7 +260,7 @@ fn push(
     Ok(Enqueued { arrival, tail_growth: push.tail_growth, restarted, lite: None })
 }
 
-/// The properties dispatch looks at, found in one pass; of equal names the last one counts.
+/// The properties that dispatch needs, parsed in one pass. If a name is repeated, the last value wins.
 #[derive(Default)]
 struct DispatchProperties<'r> {
     unique_key: Option<&'r str>,
@@ -296,7 +304,8 @@ fn tags_code(record: &RecordView<'_>, props: &DispatchProperties<'_>, levels: &D
     java_hash::tags_code(props.tags)
 }
 
-/// The keys of a record: its id, each word of KEYS, and since 5.5 its tag. That of a pop or an ack says only which of the two it is.
+/// Returns the hashes of a record's index keys: `UNIQ_KEY`, each word of `KEYS` and, since RocketMQ 5.5, the tag. Tags
+/// in the revive topic are skipped, because they only distinguish POP checkpoints from acks.
 fn key_hashes(topic: &str, props: &DispatchProperties<'_>) -> impl Iterator<Item = i32> {
     let keys = props.keys.unwrap_or_default().split(' ').filter(|key_text| !key_text.is_empty());
     let hashes = props.unique_key.into_iter().chain(keys);

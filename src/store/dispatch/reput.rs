@@ -1,4 +1,4 @@
-//! Behind the end of the log: confirmed bytes become readable (Java: `ReputMessageService`).
+//! The reput loop: dispatches confirmed records, which makes them readable (Java: `ReputMessageService`).
 //!
 //! ```text
 //!        dispatched                confirmed   written
@@ -6,7 +6,8 @@
 //!            +--> queues, index, Arrival
 //! ```
 //!
-//! What was just appended is taken from memory. When that had no room for it, the log is read again, by a job.
+//! Newly appended records are dispatched from memory. If they did not fit into the buffer, a job reads them back from
+//! the log.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -23,11 +24,11 @@ use crate::store::consume_queue::queue::{OffsetSource, Queue};
 use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
-/// Bytes of the log kept for dispatch. With SYNC_FLUSH they wait for the sync; at 200 MB/s this is 40 ms of them.
+/// Maximum bytes buffered for dispatch. With `SYNC_FLUSH` they wait for the fsync. At 200 MB/s this covers 40 ms.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
-/// Room for chunks that stays when there are none.
+/// Capacity that the chunk list keeps while it is empty.
 const IDLE_CHUNK_CAPACITY: usize = 4;
-/// Bytes read when the log must be read again.
+/// Minimum size of a read-back from the log.
 const READ_BACK_BYTES: usize = 1 << 20;
 
 /// The state of dispatch.
@@ -37,9 +38,10 @@ pub(crate) struct Reput {
     dispatched: PhysicalOffset,
     /// Store time of the newest record that was dispatched.
     newest_time: Millis,
-    /// A read of the log runs, or is wanted for so many bytes.
+    /// Whether a read-back from the log is requested or running.
     read_back: ReadBack,
-    /// Topics deleted while records of theirs were not dispatched yet: those before the position have no queue any more.
+    /// Topics deleted while they had undispatched records, with the log's end at the deletion. Earlier records of the
+    /// topic get no queue entry.
     deleted_topics: HashMap<String, PhysicalOffset>,
 }
 
@@ -50,21 +52,21 @@ enum ReadBack {
     Running,
 }
 
-/// Why dispatch cannot go on.
+/// The reason why dispatch cannot continue.
 #[derive(Debug)]
 pub(crate) enum ReputError {
-    /// The log does not hold at this position what was written there.
+    /// The bytes at `position` are not the record that was written there.
     Corrupt { position: PhysicalOffset, reason: String },
     /// Messages are missing in a queue.
     Gap(QueueGap),
 }
 
-/// Who assigned the numbers of the records to dispatch.
+/// Identifies which broker assigned the queue offsets of the records to dispatch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OffsetOrigin {
-    /// A master, all of them.
+    /// The master assigned all of them.
     Replicated,
-    /// This store, from a position on; a former master before it.
+    /// This store assigned them from the given position on, and a former master before it.
     LocalFrom(PhysicalOffset),
 }
 
@@ -78,16 +80,16 @@ impl OffsetOrigin {
     }
 }
 
-/// What dispatch did.
+/// The effects of a dispatch pass.
 pub(crate) struct ReputOutput<'a> {
     pub(crate) arrivals: &'a mut Vec<Arrival>,
-    /// Units in memory, more or less than before.
+    /// Change in the number of in-memory queue entries.
     pub(crate) tail_growth: isize,
-    /// Queues whose files hold units that are gone.
+    /// Queues whose files still hold dropped entries.
     pub(crate) restarted: Vec<Arc<Queue>>,
-    /// Changes of the tables of the group to which the log belongs: where each record starts, and the record.
+    /// The dispatched DLedger metadata change records, each with its position.
     pub(crate) metadata_changes: &'a mut Vec<(PhysicalOffset, Bytes)>,
-    /// Topics that records have deleted: the files of their queues are to go.
+    /// Topics deleted by dispatched records. Their queue files must still be deleted.
     pub(crate) deleted_topics: Vec<String>,
 }
 
@@ -102,7 +104,7 @@ impl ReputOutput<'_> {
         }
     }
 
-    /// A record was dispatched that may change the tables or delete queues.
+    /// Collects the metadata change in a dispatched record, if any, and removes the queues that the record deletes.
     fn collect_metadata_changes(
         &mut self,
         shared: &Shared,
@@ -110,7 +112,7 @@ impl ReputOutput<'_> {
         bytes: &Bytes,
         offset_source: OffsetSource,
     ) {
-        // What is left of a damaged one may read as another change.
+        // Skip lost records, whose corrupt remains could parse as a different change.
         if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost(record) {
             self.metadata_changes.push((record.physical_offset, bytes.slice(..record.bytes.len())));
         }
@@ -121,7 +123,7 @@ impl ReputOutput<'_> {
     }
 }
 
-/// Whether so many bytes from `start` on lie before `end`.
+/// Returns whether `bytes` bytes at `start` end at or before `end`.
 fn fits(start: PhysicalOffset, bytes: usize, end: PhysicalOffset) -> bool {
     i64::try_from(bytes).is_ok_and(|bytes| start + bytes <= end)
 }
@@ -146,15 +148,15 @@ impl Reput {
         self.newest_time
     }
 
-    /// A log without a byte begins elsewhere.
+    /// Moves the start of an empty log to `start`.
     pub(crate) fn begin_at(&mut self, start: PhysicalOffset) {
-        assert!(self.chunks.is_empty() && self.dispatched <= start, "a log without a byte has nothing to dispatch");
+        assert!(self.chunks.is_empty() && self.dispatched <= start, "an empty log has nothing to dispatch");
         self.dispatched = start;
     }
 
-    /// The log ends here now.
+    /// Resets dispatch after the log was truncated to `end`.
     pub(crate) fn truncate(&mut self, end: PhysicalOffset) {
-        assert!(self.read_back != ReadBack::Running, "nobody reads a log that is cut back");
+        assert!(self.read_back != ReadBack::Running, "the log must not be truncated during a read-back");
         self.read_back = ReadBack::None;
         self.chunks = VecDeque::new();
         self.chunk_bytes = 0;
@@ -162,12 +164,12 @@ impl Reput {
         self.deleted_topics.values_mut().for_each(|written| *written = end.min(*written));
     }
 
-    /// Topics whose records before a position have no queue.
+    /// Returns the deleted topics, each with the position before which its records get no queue entry.
     pub(crate) fn deleted_topics(&self) -> &HashMap<String, PhysicalOffset> {
         &self.deleted_topics
     }
 
-    /// Keeps what was appended; without room for it, it will be read from the log.
+    /// Buffers an appended chunk. If the buffer is full, the chunk is dropped and later read back from the log.
     pub(crate) fn buffer_chunk(&mut self, chunk: Chunk) {
         if self.chunk_bytes + chunk.bytes.len() <= CHUNK_BYTES_MAX {
             self.chunk_bytes += chunk.bytes.len();
@@ -175,14 +177,14 @@ impl Reput {
         }
     }
 
-    /// Records of the topic that are already written get no queue.
+    /// Excludes the topic's records before `written` from dispatch.
     pub(crate) fn mark_topic_deleted(&mut self, topic: &str, written: PhysicalOffset) {
         if self.dispatched < written {
             self.deleted_topics.insert(topic.to_owned(), written);
         }
     }
 
-    /// Dispatches up to `confirmed`, at most `room` records.
+    /// Dispatches at most `records_left` records, up to `confirmed`.
     pub(crate) fn advance(
         &mut self,
         shared: &Shared,
@@ -226,7 +228,7 @@ impl Reput {
                     self.dispatched = shared.log.file_end(position);
                 }
                 RecordParseResult::Incomplete { needed } if fits(position, needed, confirmed) => {
-                    // Only a piece that was read back ends within a record.
+                    // Only a chunk that was read back can end inside a record.
                     self.drop_first_chunk();
                     self.request_read_back(needed);
                     break;
@@ -234,7 +236,7 @@ impl Reput {
                 // A master confirms as far as it has sent, which may be within a record.
                 RecordParseResult::Incomplete { needed } if fits(position, needed, shared.log.written()) => break,
                 RecordParseResult::Incomplete { .. } => {
-                    let reason = "the record goes beyond the end of the log".to_owned();
+                    let reason = "the record extends beyond the end of the log".to_owned();
                     return Err(ReputError::Corrupt { position, reason });
                 }
                 RecordParseResult::Invalid(reason) => {
@@ -243,14 +245,15 @@ impl Reput {
             }
         }
         if self.dispatched >= confirmed && self.chunks.is_empty() {
-            // Idle stores keep next to nothing.
+            // Keep the memory of an idle store small.
             self.chunks.shrink_to(IDLE_CHUNK_CAPACITY);
         }
         self.deleted_topics.retain(|_, written| self.dispatched < *written);
         Ok(())
     }
 
-    /// A record is dispatched. A chunk goes with its last one, so that the next write finds its memory free.
+    /// Advances past a dispatched record. A chunk is dropped with its last record, so that the next write can reuse its
+    /// memory.
     fn advance_past_record(&mut self, size: i64, store_time: Millis) {
         if store_time.0 > 0 {
             self.newest_time = store_time;
@@ -262,7 +265,8 @@ impl Reput {
         }
     }
 
-    /// What was noted of the next record, if it is confirmed and its queue is still the one that it was written for.
+    /// Takes the assignment and digest of the next record, if it is confirmed and its queue has not been deleted since
+    /// the append.
     fn take_digested(&mut self, confirmed: PhysicalOffset) -> Option<(QueueAssignment, DigestedRecord)> {
         let (at, Chunk { assignments, digested, .. }) = (self.dispatched, self.chunks.front_mut()?);
         while digested.pop_front_if(|record| record.position < at).is_some() {}
@@ -280,7 +284,7 @@ impl Reput {
             && self.deleted_topics.get(topic).is_some_and(|written| self.dispatched < *written)
     }
 
-    /// The bytes from `dispatched` on that are in memory.
+    /// Returns the buffered bytes from `dispatched` on, or requests a read-back if there are none.
     fn bytes_at_dispatched(&mut self) -> Option<Bytes> {
         loop {
             let Some(first) = self.chunks.front() else {
@@ -299,7 +303,7 @@ impl Reput {
         }
     }
 
-    /// The queue of the record that starts there, if it was noted when the record was written.
+    /// Returns the queue of the record at `position`, if it was noted at append time.
     fn known_queue(&mut self, position: PhysicalOffset) -> Option<Arc<Queue>> {
         let assignments = &mut self.chunks.front_mut()?.assignments;
         while assignments.front()?.position < position {
@@ -320,14 +324,14 @@ impl Reput {
         }
     }
 
-    /// The read to do now.
+    /// Marks a requested read-back as running and returns its position and length.
     pub(crate) fn start_read_back(&mut self) -> Option<(PhysicalOffset, usize)> {
         let ReadBack::Requested(len) = self.read_back else { return None };
         self.read_back = ReadBack::Running;
         Some((self.dispatched, len))
     }
 
-    /// The read is done.
+    /// Completes the read-back and buffers the chunk that it read.
     pub(crate) fn finish_read_back(&mut self, chunk: Option<Chunk>) {
         self.read_back = ReadBack::None;
         if let Some(chunk) = chunk

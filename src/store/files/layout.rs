@@ -1,18 +1,18 @@
-//! Names of files and folders (Java: `UtilAll.offset2FileName`, `StorePathConfigHelper`).
+//! Names of the store's files and directories (Java: `UtilAll.offset2FileName`, `StorePathConfigHelper`).
 
 use std::path::{Path, PathBuf};
 
 use crate::store::error::TopicError;
 
-/// Bytes of a topic: what a folder name holds on every file system, and Java's limit.
+/// Maximum topic length: Java's limit, and the longest directory name that all file systems support.
 pub(crate) const TOPIC_BYTES_MAX: usize = 255;
 
-/// The file that holds byte `offset` first: 20 digits.
+/// Returns the 20-digit name of the file that starts at byte `offset`.
 pub(crate) fn offset_name(offset: i64) -> String {
     format!("{offset:020}")
 }
 
-/// The offset in a file name; none when it is no such name.
+/// Parses a 20-digit file name into its offset.
 pub(crate) fn parse_offset_name(name: &str) -> Option<i64> {
     if name.len() != 20 || !name.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -20,12 +20,13 @@ pub(crate) fn parse_offset_name(name: &str) -> Option<i64> {
     name.parse().ok()
 }
 
-/// The folder of one queue below `consumequeue`.
+/// Returns the directory of one queue under `consumequeue`.
 pub(crate) fn queue_dir(consume_queue: &Path, topic: &str, queue: i32) -> PathBuf {
     consume_queue.join(topic).join(queue.to_string())
 }
 
-/// Whether a topic may become the name of a folder. Looser than what clients may send: what Java wrote must open.
+/// Checks that a topic is safe as a directory name. This is looser than the rule for clients, because every store
+/// written by Java must open.
 pub(crate) fn check_topic(topic: &str) -> Result<(), TopicError> {
     if topic.is_empty() {
         return Err(TopicError::Empty);
@@ -33,7 +34,7 @@ pub(crate) fn check_topic(topic: &str) -> Result<(), TopicError> {
     if topic.len() > TOPIC_BYTES_MAX {
         return Err(TopicError::TooLong { size: topic.len(), max: TOPIC_BYTES_MAX });
     }
-    // Without a branch for each byte, as nearly all names pass.
+    // Fast path without a branch per byte, which nearly all names pass.
     if topic.bytes().fold(true, |all, byte| all & matches!(byte, b'%' | b'-' | b'0'..=b'Z' | b'_'..=b'|')) {
         return Ok(());
     }

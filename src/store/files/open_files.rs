@@ -1,4 +1,4 @@
-//! The files a store has open: a bounded number, the least recently used is closed first.
+//! A bounded cache of the store's open files. The least recently used file is closed first.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::env::{Disk, File, OpenMode};
 use crate::store::error::Error;
 
-/// Which file.
+/// Identifies a file in the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum FileId {
     /// The commit log file that starts at this byte.
     Segment(i64),
-    /// The consume queue file of a queue (by serial number) that starts at this byte.
+    /// A consume queue file, by the queue's serial and the queue offset at which the file starts.
     Queue(u64, i64),
     /// The index file with this name.
     Index(u64),
@@ -30,7 +30,7 @@ pub(crate) struct OpenFiles {
 #[derive(Default)]
 struct Table {
     files: HashMap<FileId, Slot>,
-    /// Counts uses; the slot with the smallest number was used longest ago.
+    /// Logical clock that advances on each use. The slot with the smallest `last_used` is the least recently used.
     use_count: u64,
     /// Counts calls of `close`.
     close_count: u64,
@@ -46,7 +46,7 @@ impl OpenFiles {
         OpenFiles { disk, limit: limit.max(8), table: Mutex::default() }
     }
 
-    /// Makes the names in a folder durable.
+    /// Fsyncs a directory, which makes its entries durable.
     pub(crate) fn sync_dir(&self, dir: &Path) -> Result<(), Error> {
         self.disk.sync_dir(dir).map_err(Error::io("sync", dir))
     }
@@ -58,7 +58,7 @@ impl OpenFiles {
         Ok(())
     }
 
-    /// The file if it is open.
+    /// Returns the file if it is already open.
     pub(crate) fn cached(&self, id: FileId) -> Option<Arc<dyn File>> {
         let mut table = self.lock();
         table.use_count += 1;
@@ -68,7 +68,7 @@ impl OpenFiles {
         Some(Arc::clone(&slot.file))
     }
 
-    /// The file, opened if need be.
+    /// Returns the file, opening it if needed.
     pub(crate) fn get(&self, id: FileId, path: &Path, mode: OpenMode) -> Result<Arc<dyn File>, Error> {
         if let Some(file) = self.cached(id) {
             return Ok(file);
@@ -78,7 +78,8 @@ impl OpenFiles {
         let file = self.disk.open(path, mode).map_err(Error::io("open", path))?;
         let mut table = self.lock();
         if table.close_count != close_count {
-            // It may have been deleted since: a file made anew under its name must not be taken for it.
+            // The file may have been deleted in the meantime. Do not cache the handle, or it would hide a new file of
+            // the same name.
             return Ok(file);
         }
         table.use_count += 1;
@@ -90,7 +91,8 @@ impl OpenFiles {
         Ok(file)
     }
 
-    /// Closes files that will never be made again, or that were just deleted; who reads them keeps his handle.
+    /// Closes the selected files, which were just deleted or will never be recreated. Readers keep the handles that
+    /// they already hold.
     pub(crate) fn close(&self, should_close: impl Fn(FileId) -> bool) {
         let mut table = self.lock();
         table.close_count += 1;
@@ -103,7 +105,7 @@ impl OpenFiles {
 }
 
 impl Table {
-    /// Closes an eighth at a time, so that the search for the oldest is paid once per many opens.
+    /// Closes the least recently used eighth of the files, which amortizes the search over many opens.
     fn close_oldest(&mut self, limit: usize) {
         let mut ages: Vec<u64> = self.files.values().map(|slot| slot.last_used).collect();
         let excess = ages.len() - limit + limit / 8;

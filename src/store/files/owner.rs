@@ -1,14 +1,15 @@
-//! Whose store a folder holds: a mark in it, compared before anything is recovered, so that a wrong path in a configuration serves no messages
-//! under another broker's name and cuts no log to another master's.
+//! The ownership marker, which records the broker that a store directory belongs to. It is checked before recovery, so
+//! that a misconfigured path cannot make a broker serve another broker's messages or truncate its log to match the
+//! wrong master.
 //!
 //! ```text
-//! no mark, as Java and older releases leave a folder  --> marked for who opens it
-//! the same cluster, broker name and member            --> opened, whatever its role and id are now
-//! anything else                                       --> refused, with what to do
+//! no marker (written by Java or an older release)  --> marked for the broker that opens it
+//! same cluster, broker name and member             --> opened, whatever the current role and id
+//! anything else                                    --> refused, with instructions
 //! ```
 //!
-//! The mark is a folder `owner` with one file, since Java takes a log folder only when each file in it is a log file. It stands in
-//! `storePathRootDir`, and in the folder of the log too when that lies elsewhere.
+//! The marker is a directory `owner` with one file, because Java loads a commit log directory only if every plain file
+//! in it is a log file. It is in `storePathRootDir`, and also in the commit log directory if that is located elsewhere.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -20,28 +21,28 @@ use crate::env::Disk;
 use crate::protocol::json;
 use crate::store::error::Error;
 
-/// The folder of the mark.
+/// Name of the marker directory.
 const DIR_NAME: &str = "owner";
-/// The file in it.
+/// Name of the marker file inside that directory.
 const FILE_NAME: &str = "broker.json";
 
-/// The folder of the mark in a store.
+/// Returns the marker directory of the store at `root`.
 pub(crate) fn marker_dir(root: &Path) -> PathBuf {
     root.join(DIR_NAME)
 }
 
-/// Who opens a store, as far as that never changes: role and broker id may.
+/// The permanent identity of the broker that opens a store. Role and broker id are left out because they can change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreOwner {
     /// `brokerClusterName`.
     pub cluster: String,
     /// `brokerName`.
     pub broker: String,
-    /// Its number in its DLedger group; none for any other broker.
+    /// The member number in its DLedger group, or `None` for any other broker.
     pub member: Option<u32>,
 }
 
-/// What stands in a folder.
+/// The content of a directory's ownership marker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OwnerMarker {
@@ -49,16 +50,18 @@ pub struct OwnerMarker {
     pub broker: String,
     /// `brokerClusterName`.
     pub cluster: String,
-    /// Which of the copies of this broker's log it is: the same as long as the folder is, another in a copy of the folder.
+    /// Identifies this replica of the broker's log. It stays the same for the lifetime of the directory, and a copy of
+    /// the directory gets a new one.
     pub copy: String,
-    /// Inode of the lock file when the mark was written, by which a copied folder is known.
+    /// Inode of the lock file when the marker was written. A different inode shows that the directory was copied.
     pub lock: u64,
-    /// The member of a DLedger group that has opened it once. It has promised things in that name, so it never becomes another's.
+    /// The DLedger member that has opened the store, if any. The store holds that member's Raft votes, so no other
+    /// member may ever open it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<u32>,
 }
 
-/// Whether who opens a folder with this mark may have it.
+/// Returns whether `opener` may open a directory with this marker.
 #[must_use]
 pub fn may_open(marker: Option<&OwnerMarker>, opener: &StoreOwner) -> bool {
     let Some(marker) = marker else { return true };
@@ -66,8 +69,8 @@ pub fn may_open(marker: Option<&OwnerMarker>, opener: &StoreOwner) -> bool {
     marker.cluster == opener.cluster && marker.broker == opener.broker && is_member
 }
 
-/// The mark that belongs into a folder whose lock file is `lock`, and that `who` may open. A copy of a folder, made to begin a slave with, gets a
-/// name of its own.
+/// Builds the marker for a directory that `opener` may open and whose lock file has inode `lock`. A copied directory,
+/// such as one used to seed a slave, gets `new_copy_id`.
 fn new_marker(found: Option<&OwnerMarker>, opener: &StoreOwner, lock: u64, new_copy_id: u64) -> OwnerMarker {
     let same_copy = found.filter(|marker| marker.lock == lock);
     OwnerMarker {
@@ -79,18 +82,18 @@ fn new_marker(found: Option<&OwnerMarker>, opener: &StoreOwner, lock: u64, new_c
     }
 }
 
-/// A folder of another broker.
+/// Error details for a directory that belongs to another broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignStore {
-    /// The folder.
+    /// The directory.
     pub dir: PathBuf,
-    /// The key that names it.
+    /// The configuration key that sets the directory.
     pub key: &'static str,
-    /// Whose it is.
+    /// The marker that names its owner.
     pub marker: OwnerMarker,
-    /// Who wanted to open it.
+    /// The broker that tried to open it.
     pub opener: StoreOwner,
-    /// All marks that say so.
+    /// The paths of all markers that name another owner.
     pub marker_paths: Vec<PathBuf>,
 }
 
@@ -100,9 +103,9 @@ impl fmt::Display for ForeignStore {
         let found =
             StoreOwner { cluster: marker.cluster.clone(), broker: marker.broker.clone(), member: marker.member };
         let dir = dir.display();
-        write!(f, "{dir} is the store of {found}, and {opener} was to open it: correct {key}")?;
+        write!(f, "{dir} is the store of {found}, but {opener} tried to open it: correct {key}")?;
         if (&found.cluster, &found.broker) == (&opener.cluster, &opener.broker) {
-            return write!(f, "; a member with the promises of another could vote twice");
+            return write!(f, "; a member that uses another member's store could vote twice");
         }
         let marker_paths: Vec<String> = marker_paths.iter().map(|marker| marker.display().to_string()).collect();
         write!(
@@ -122,19 +125,19 @@ impl fmt::Display for StoreOwner {
     }
 }
 
-/// A folder that the store needs.
+/// A directory that the store uses.
 struct StoreDir {
-    /// The key that names it.
+    /// The configuration key that sets the directory.
     key: &'static str,
     dir: PathBuf,
-    /// Where its mark is.
+    /// The directory in which to look for the marker.
     marker_root: PathBuf,
-    /// Whether it gets a mark of its own; else it is only looked at.
+    /// Whether a marker is written there. Otherwise an existing marker is only checked.
     has_own_marker: bool,
 }
 
-/// The root, and the folders that belong into it and lie elsewhere, on a disk of their own or behind a link. Those may be in the root of another
-/// store, whose mark is then the one above them.
+/// Returns the root, plus the commit log and consume queue directories if they are elsewhere (on their own disk or
+/// behind a symlink). Those could lie inside another store's root, so their parent's marker is checked too.
 fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
     const ROOT: &str = "storePathRootDir";
     let store_dir = |key, dir: &Path, marker_root: PathBuf, has_own_marker| StoreDir {
@@ -159,7 +162,7 @@ fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
     store_dirs
 }
 
-/// The mark in a folder. One that cannot be read says nothing, which is logged.
+/// Reads the marker in `dir`. An unreadable marker is logged and treated as absent.
 #[must_use]
 pub fn read_marker(disk: &dyn Disk, dir: &Path) -> Option<OwnerMarker> {
     let path = dir.join(DIR_NAME).join(FILE_NAME);
@@ -170,16 +173,16 @@ pub fn read_marker(disk: &dyn Disk, dir: &Path) -> Option<OwnerMarker> {
     match read.and_then(|content| json::from_java(&content).map_err(|error| error.to_string())) {
         Ok(marker) => Some(marker),
         Err(error) => {
-            tracing::warn!(path = %path.display(), error, "nobody knows whose folder this is: its mark cannot be read");
+            tracing::warn!(path = %path.display(), error, "cannot read the ownership marker; treating the directory as unmarked");
             None
         }
     }
 }
 
-/// Whether `who` may open the store; changes nothing.
+/// Checks that `opener` may open the store, without changing anything.
 ///
 /// # Errors
-/// [`Error::ForeignStore`].
+/// [`Error::ForeignStore`] if a directory belongs to another broker.
 pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Result<(), Error> {
     let foreign = |store_dir: StoreDir| {
         let marker = read_marker(disk, &store_dir.marker_root).filter(|marker| !may_open(Some(marker), opener))?;
@@ -195,14 +198,15 @@ pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Resu
     }
 }
 
-/// Opens the store for `who`, and marks what has no mark or is a copy. The store is locked. `fresh` names a new copy.
+/// Claims the store for `opener` by marking each directory that is unmarked or was copied. The store must be locked.
+/// `new_copy_id` identifies a new replica.
 ///
 /// # Errors
-/// [`Error::ForeignStore`], or a mark cannot be written.
+/// [`Error::ForeignStore`], or an I/O error if a marker cannot be written.
 pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, new_copy_id: u64) -> Result<(), Error> {
     check(disk, store, opener)?;
     let path = store.lock();
-    let lock = disk.inode(&path).map_err(Error::io("look at", &path))?;
+    let lock = disk.inode(&path).map_err(Error::io("inspect", &path))?;
     for StoreDir { marker_root, .. } in store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.has_own_marker)
     {
         let found = read_marker(disk, &marker_root);
@@ -215,7 +219,7 @@ pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, 
         disk.create_dir(&marker_dir).map_err(Error::io("create", &marker_dir))?;
         disk.replace(&path, &json::to_java(&marker), None).map_err(Error::io("write", &path))?;
         disk.sync_dir(&marker_root).map_err(Error::io("sync", &marker_root))?;
-        tracing::info!(folder = %marker_root.display(), owner = %opener, copy = marker.copy, "marked as this broker's");
+        tracing::info!(dir = %marker_root.display(), owner = %opener, copy = marker.copy, "marked the directory as owned by this broker");
     }
     Ok(())
 }
@@ -228,7 +232,8 @@ mod tests {
         StoreOwner { cluster: cluster.to_owned(), broker: broker.to_owned(), member }
     }
 
-    /// Opens a folder for each in turn, with this inode of its lock file; who is refused, and the names of the copy.
+    /// Opens one directory with each owner and lock file inode in turn. Asserts which attempts are refused and which
+    /// copy ids result.
     fn check(opener: &[(StoreOwner, u64)], refused: &[usize], copies: &[&str]) {
         let (mut marker, mut found) = (None, (Vec::new(), Vec::new()));
         for (number, (opener, lock)) in opener.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The bytes of an index file (Java: `IndexFile`, `IndexHeader`).
+//! Binary format of an index file (Java: `IndexFile`, `IndexHeader`).
 //!
 //! ```text
 //! header 40 | slots: newest item of each hash | items: hash i32, position i64, seconds i32, older item i32
@@ -42,26 +42,26 @@ impl Header {
             begin_physical: read_i64(16),
             end_physical: read_i64(24),
             used_slots: read_i32(32),
-            // Java starts at 1 whatever the file says.
+            // Like Java, treat a stored count below 1 as 1.
             count: read_i32(36).max(1),
         }
     }
 
-    /// Java: `IndexFile.isTimeMatched`.
+    /// Returns whether the file's time range overlaps `begin..=end` (Java: `IndexFile.isTimeMatched`).
     pub(super) fn overlaps(&self, begin: i64, end: i64) -> bool {
         let inside = |time: i64| time >= self.begin_time && time <= self.end_time;
         begin < self.begin_time && end > self.end_time || inside(begin) || inside(end)
     }
 }
 
-/// An item of a file.
+/// One entry of an index file. It maps a key hash to a commit log position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Item {
     pub(in crate::store) hash: i32,
     pub(in crate::store) physical: i64,
-    /// Since the header's `begin_time`.
+    /// Store time of the message, in seconds since the header's `begin_time`.
     pub(in crate::store) seconds: i32,
-    /// The older item of the same slot; 0 ends the chain.
+    /// Number of the previous item in the same hash slot; 0 ends the chain.
     pub(in crate::store) previous: i32,
 }
 
@@ -84,7 +84,7 @@ impl Item {
     }
 }
 
-/// The slot that a hash has among `slots`.
+/// Returns the hash slot for `hash` in a file with `slots` slots.
 pub(in crate::store) fn slot_of(hash: i32, slots: u32) -> u32 {
     hash.unsigned_abs() % slots.max(1)
 }

@@ -1,11 +1,12 @@
-//! The index by message key (Java: `IndexService`): hash of `topic#key` -> positions in the log.
+//! Message key index (Java: `IndexService`). It maps the hash of `topic#key` to commit log positions.
 //!
 //! ```text
-//! records -> push -> gathered keys --write (a job)--> files: file
+//! records -> push -> pending keys --write (a job)--> index files
 //!                         \---- query, newest first ----/
 //! ```
 //!
-//! Java maps its 420 MB files and touches two random pages for every key. Here keys gather in memory, and a job writes many at a time.
+//! Java memory-maps its 420 MB files and touches two random pages for every key. Here keys are buffered in memory, and
+//! a job writes them in batches.
 
 mod file;
 mod write;
@@ -24,14 +25,15 @@ use file::{HEADER_BYTES, SLOT_BYTES};
 pub(super) use file::{Header, Item, slot_of};
 pub(super) use write::IndexWriteResult;
 
-/// Keys that may wait in memory: 24 bytes each. Half as many are written at once. Those of one topic often lie side by side; those
-/// of thousands of topics are in all of the 4,900 pages of slots, whether there are 10,000 keys or 200,000.
+/// Maximum number of keys buffered in memory, at 24 bytes each. A write starts at half this number. Large batches pay
+/// off: the keys of one topic often hash to neighbouring slots, but those of thousands of topics touch all 4,900 pages
+/// of slots whether a batch has 10,000 keys or 200,000.
 pub(super) const PENDING_KEYS_MAX: usize = 512 * 1024;
 
 /// One key of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Key {
-    /// `java_hash::index_key_hash`.
+    /// Hash of `topic#key`, computed by `java_hash::index_key_hash`.
     pub(super) hash: i32,
     pub(super) physical: PhysicalOffset,
     pub(super) store_time: Millis,
@@ -40,7 +42,7 @@ pub(super) struct Key {
 /// A file with its header as of the last finished write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct IndexFile {
-    /// Its name: local time of its creation, `yyyyMMddHHmmssSSS`.
+    /// The file name, which is the local time of creation as `yyyyMMddHHmmssSSS`.
     pub(super) name: u64,
     pub(super) header: Header,
 }
@@ -55,15 +57,15 @@ pub(super) struct Index {
 
 #[derive(Default)]
 struct State {
-    /// By name, that is by age.
+    /// The index files, sorted by name and therefore oldest first.
     files: Vec<IndexFile>,
-    /// Keys that are in no file yet.
+    /// Keys that have not been written to a file yet.
     pending: Vec<Key>,
-    /// Position of the newest record whose keys are in: keys at or before it are not added again.
+    /// Position of the newest indexed record. Keys at or before this position are not added again.
     newest_physical: i64,
 }
 
-/// Positions that a query found, and how far the index is.
+/// The positions that a query found, with the store time and position of the newest indexed message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct IndexLookup {
     pub(super) positions: Vec<PhysicalOffset>,
@@ -85,17 +87,17 @@ impl Index {
         &self.dir
     }
 
-    /// Slots of every file.
+    /// Returns the number of hash slots per file.
     pub(super) fn slots(&self) -> u32 {
         self.options.hash_slots
     }
 
-    /// Where the items begin.
+    /// Returns the file offset at which the items begin.
     fn items_start(&self) -> u64 {
         HEADER_BYTES + u64::from(self.slots()) * SLOT_BYTES
     }
 
-    /// Length of every file.
+    /// Returns the fixed length of an index file.
     pub(super) fn file_bytes(&self) -> u64 {
         self.items_start() + u64::from(self.options.entries) * Item::BYTES as u64
     }
@@ -115,7 +117,7 @@ impl Index {
         i32::try_from(self.options.entries).unwrap_or(i32::MAX)
     }
 
-    /// Java's `isWriteFull`: the last item has number `entries - 1`.
+    /// Returns whether a file is full (Java: `isWriteFull`). The last item has number `entries - 1`.
     fn is_full(&self, header: &Header) -> bool {
         header.count >= self.items_max()
     }
@@ -129,18 +131,18 @@ impl Index {
         self.dir.join(format!("{name:017}"))
     }
 
-    /// Starts from these files, none of them empty, with no key in memory.
+    /// Replaces the file list and discards all pending keys. None of the files may be empty.
     pub(super) fn set_files(&self, files: Vec<IndexFile>) {
         let newest = files.last().map_or(-1, |file| file.header.end_physical);
         *self.lock() = State { files, pending: Vec::new(), newest_physical: newest };
     }
 
-    /// The files with their headers, by age.
+    /// Returns the files with their headers, oldest first.
     pub(super) fn files(&self) -> Vec<IndexFile> {
         self.lock().files.clone()
     }
 
-    /// Goes on with these files, and with those gathered keys that point below `end`.
+    /// Replaces the file list and drops the pending keys that point at or after `end`.
     pub(super) fn truncate(&self, files: Vec<IndexFile>, end: PhysicalOffset) {
         let mut state = self.lock();
         state.pending.retain(|key| key.physical < end);
@@ -153,7 +155,7 @@ impl Index {
         self.files.close(|id| id == FileId::Index(name));
     }
 
-    /// Adds the keys of one record; those of a record that is in already are left out.
+    /// Adds the keys of one record, unless the record is already indexed.
     pub(super) fn push(&self, keys: impl Iterator<Item = Key>) {
         let mut state = self.lock();
         let newest = state.newest_physical;
@@ -170,7 +172,7 @@ impl Index {
         self.lock().pending.len()
     }
 
-    /// Whether memory has room for the keys of one more record.
+    /// Returns whether the buffer can take the keys of one more record.
     pub(super) fn has_capacity(&self) -> bool {
         !self.options.enabled || self.pending_count() < PENDING_KEYS_MAX
     }
@@ -180,12 +182,12 @@ impl Index {
         self.lock().files.last().map_or(0, |file| file.header.end_time)
     }
 
-    /// Bytes of the files, as an operator counts them.
+    /// Returns the total nominal size of the index files.
     pub(super) fn bytes(&self) -> u64 {
         self.lock().files.len() as u64 * self.file_bytes()
     }
 
-    /// The write is done: its keys leave memory.
+    /// Applies the result of a finished write and drops the written keys from memory.
     pub(super) fn complete_write(&self, written: IndexWriteResult) {
         let mut state = self.lock();
         state.pending.drain(..written.keys);
@@ -195,12 +197,12 @@ impl Index {
         state.files = written.files;
     }
 
-    /// Syncs one file.
+    /// Fsyncs one index file.
     pub(super) fn sync(&self, name: u64) -> Result<(), Error> {
         self.open(name, false)?.sync().map_err(Error::io("sync", &self.path_of(name)))
     }
 
-    /// Deletes files that only point below `first`; the newest stays.
+    /// Deletes the files that only point below `log_start`. The newest file is always kept.
     pub(super) fn delete_before(&self, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
         let expired: Vec<u64> = {
             let mut state = self.lock();
@@ -266,11 +268,11 @@ impl Index {
             if item.seconds < 0 {
                 break;
             }
-            // A key that was written meanwhile is among the gathered ones too.
+            // A key written during this query may already have been found among the pending keys.
             if item.hash == hash && time >= begin && time <= end && !found.contains(&position) {
                 found.push(position);
             }
-            // Items point to older ones; anything else would be a circle.
+            // An item must point to an older item. Any other link could form a cycle.
             if item.previous >= item_index || time < begin {
                 break;
             }

@@ -6,25 +6,26 @@ use crate::env::SystemDisk;
 
 const SLOTS: u32 = 20_000;
 
-/// An index of small files in a folder of its own.
+/// Creates an index with small files under `dir`.
 fn index(dir: &tempfile::TempDir, entries: u32) -> Index {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     let options = KeyIndex { enabled: true, safe: false, hash_slots: SLOTS, entries };
     Index::new(Arc::new(OpenFiles::new(disk, 8)), dir.path().join("index"), options)
 }
 
-/// Keys of one hash each come back newest first, whatever they share a slot, a batch or a file with.
+/// A query returns the keys of a hash newest first, even if they share a slot, batch or file with other hashes.
 #[test]
 fn keys_are_found_after_writes_of_all_sizes() {
     let dir = tempfile::tempdir().unwrap();
     let index = index(&dir, 15_000);
     let mut expected: HashMap<i32, Vec<PhysicalOffset>> = HashMap::new();
     let mut sequence = 0;
-    // Less than a key for each page of slots, more than one, more than is copied at once, more than a file holds.
+    // The batch sizes cover fewer keys than slot pages, more keys than slot pages, more than one chunk, and more than
+    // one file.
     for count in [1, 7, 300, 10_000, 0, 20_000, 3] {
         for _ in 0..count {
             sequence += 1;
-            // 1,500 slots all over the file, for three hashes each.
+            // Use 1,500 slots spread over the file, with three hashes per slot.
             let hash = sequence * 7_919 % 1_500 * 13 + SLOTS.cast_signed() * (sequence / 1_500 % 3);
             let physical = PhysicalOffset(i64::from(sequence) * 100);
             index.push(std::iter::once(Key { hash, physical, store_time: Millis(physical.0) }));
@@ -42,7 +43,7 @@ fn keys_are_found_after_writes_of_all_sizes() {
     }
 }
 
-/// A file that takes so many writes and then no more.
+/// A file that accepts a given number of writes and then fails with "storage full".
 struct FailingFile(Arc<dyn File>, AtomicUsize);
 
 impl File for FailingFile {
@@ -68,7 +69,7 @@ impl File for FailingFile {
     }
 }
 
-/// Wherever a write ends for want of space, the next one forgets no older key of the slots that were changed.
+/// No matter where a full disk interrupts a write, the next write keeps all older keys of the modified slots.
 #[test]
 fn keys_are_found_after_partially_failed_writes() {
     let dir = tempfile::tempdir().unwrap();
@@ -89,7 +90,7 @@ fn keys_are_found_after_partially_failed_writes() {
         }
         index.complete_write(index.write(&SystemDisk, 20_260_101_000_000_000).unwrap());
     }
-    // The items, the page of each slot, the header.
+    // A batch takes five writes: the items, three slot pages and the header.
     assert_eq!(failed, 5);
     for hash in hashes {
         let found = index.query(hash, usize::MAX, Millis(0), Millis(i64::MAX)).unwrap().positions;

@@ -1,11 +1,12 @@
-//! Gathered keys on their way into a file.
+//! Batched writing of pending keys to an index file.
 //!
 //! ```text
-//! keys, by age -> sorted by slot -> slots read: the older item of each -> items written, by age -> slots written -> header
+//! keys, oldest first -> sort by slot -> read slots (previous items) -> write items -> write slots -> write header
 //! ```
 //!
-//! The slots of many keys lie in all 20 MB of them. They are visited in their order in the file, a block at a time, so a write needs
-//! 12 bytes for each key beside them. Queries and the owner's task go on meanwhile: nothing is locked for longer than a copy of some keys.
+//! A large batch touches slots all over the 20 MB slot table. The slots are visited in file order, one block at a time,
+//! so a write needs only 12 extra bytes of memory per key. Queries and the task that owns the store keep running,
+//! because the lock is held only while a chunk of keys is copied.
 
 use std::io;
 use std::iter::zip;
@@ -16,16 +17,16 @@ use super::{Index, IndexFile, Key};
 use crate::env::{Disk, File};
 use crate::store::error::Error;
 
-/// Slots are read and written in pages of 4 KiB ...
+/// Slots per 4 KiB page, the unit of slot I/O for small batches.
 const PAGE_SLOTS: u32 = 1 << 10;
-/// ... or in blocks of 64 KiB when nearly every page gets a key.
+/// Slots per 64 KiB block, the unit of slot I/O when nearly every page gets a key.
 const BLOCK_SLOTS: u32 = 1 << 14;
-/// Keys that are copied, and items that are written, at once.
+/// Number of keys copied, and of items written, at a time.
 const KEYS_PER_CHUNK: usize = 4096;
 
-/// What a write did.
+/// The result of writing the pending keys.
 pub(in crate::store) struct IndexWriteResult {
-    /// Keys of the front of the gathered ones that are in files now.
+    /// Number of keys, counted from the front of the pending keys, that were written.
     pub(super) keys: usize,
     pub(super) files: Vec<IndexFile>,
     /// Names of the files that were touched.
@@ -39,26 +40,26 @@ impl IndexWriteResult {
     }
 }
 
-/// A key of a batch, by its number in the batch. In this order the keys of a slot lie together, by age.
+/// A key's hash slot and its index in the batch. Sorting groups the keys by slot, oldest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SlottedKey {
     slot: u32,
     key: u32,
 }
 
-/// Keys that go into one file together, and their slots there.
+/// A batch of keys that is written to one file, with their hash slots.
 struct Batch<'f> {
     index: &'f Index,
     file: &'f dyn File,
-    /// The number of the first key's item; the others follow.
+    /// Item number of the first key. The other keys get consecutive numbers.
     first_item: i32,
     slotted: Vec<SlottedKey>,
-    /// Slots of a block.
+    /// Number of slots read or written at a time.
     block_slots: u32,
 }
 
 impl Index {
-    /// Writes the gathered keys. `name` is the name for a new file, should one be needed.
+    /// Writes the pending keys. If a new file is needed, it is named `name`.
     pub(in crate::store) fn write(&self, disk: &dyn Disk, name: u64) -> Result<IndexWriteResult, Error> {
         let (pending, mut files) = (self.pending_count(), self.files());
         let mut written = IndexWriteResult { keys: 0, files: Vec::new(), written_files: Vec::new() };
@@ -96,7 +97,8 @@ impl Index {
         Ok(IndexFile { name, header })
     }
 
-    /// Items first, then slots, then the header: whoever reads meanwhile follows a chain whose items are there.
+    /// Writes the items, then the slots, then the header, so that a concurrent reader never follows a link to an
+    /// unwritten item.
     pub(super) fn write_keys(&self, file: &dyn File, header: &mut Header, keys: Range<usize>) -> io::Result<()> {
         let batch = Batch::new(self, file, header.count, self.sort_by_slot(keys.clone()));
         let previous = batch.previous_items()?;
@@ -111,7 +113,8 @@ impl Index {
         file.write_all_at(0, &header.to_bytes())
     }
 
-    /// The gathered keys of this range, some at a time. Nothing but the end of a write takes keys from the front.
+    /// Returns copies of the pending keys in this range, in chunks. The range stays valid between chunks because only
+    /// `complete_write` removes keys from the front.
     fn pending_chunks(&self, keys: Range<usize>) -> impl Iterator<Item = Vec<Key>> {
         let end = keys.end;
         keys.step_by(KEYS_PER_CHUNK)
@@ -129,7 +132,7 @@ impl Index {
     }
 }
 
-/// Counts a key in the header; its item.
+/// Updates the header for a new key and returns the key's encoded item.
 fn add_item(header: &mut Header, key: &Key, previous: i32) -> [u8; Item::BYTES] {
     if header.count <= 1 {
         header.begin_physical = key.physical.0;
@@ -155,7 +158,7 @@ impl<'f> Batch<'f> {
         self.first_item + slotted.key.cast_signed()
     }
 
-    /// What the item of each key points to: the newest one of its slot before it, 0 for none.
+    /// Returns, for each key, the number of the preceding item in its slot, or 0 if there is none.
     fn previous_items(&self) -> io::Result<Vec<i32>> {
         let mut previous = vec![0; self.slotted.len()];
         self.for_each_slot_block(false, |slotted, slots| {
@@ -173,8 +176,8 @@ impl<'f> Batch<'f> {
         Ok(previous)
     }
 
-    /// The newest item of a slot that is older than the batch. A write that failed half way leaves slots that point to items of its own, which
-    /// this one writes again: those know what was there before.
+    /// Returns the newest item of a slot that is older than the batch. After a partly failed write, a slot may point to
+    /// items that this batch is about to rewrite. Their `previous` links lead back to the slot's earlier value.
     fn newest_item_before_batch(&self, mut stored: i32) -> io::Result<i32> {
         while (self.first_item..self.index.items_max()).contains(&stored) {
             let previous = self.index.read_item(self.file, stored)?.previous;
@@ -183,7 +186,7 @@ impl<'f> Batch<'f> {
         Ok(if (1..self.first_item).contains(&stored) { stored } else { 0 })
     }
 
-    /// Each slot points to the newest of its items.
+    /// Points each affected slot to its newest item.
     fn write_slots(&self) -> io::Result<()> {
         self.for_each_slot_block(true, |slotted, slots| {
             for slotted in slotted {
@@ -193,7 +196,8 @@ impl<'f> Batch<'f> {
         })
     }
 
-    /// Shows each block of slots that gets keys, with its keys.
+    /// Reads each block of slots that the batch touches and calls `visit` with its keys and slots. Writes the block
+    /// back if `write_back` is set.
     fn for_each_slot_block(
         &self,
         write_back: bool,

@@ -1,36 +1,36 @@
-//! Pieces of the commit log that readers share.
+//! A cache of commit log blocks, shared by readers.
 //!
 //! ```text
 //! log     | a b c d a b c d a b c d | ...      a, b, c, d: records of four queues
-//! block   |<------- read once ----->|          their consumers catch up, each takes its own records out of it
+//! block   |<------- read once ----->|          each lagging consumer copies its own records from the block
 //! ```
 //!
-//! Producers that send at the same time leave the records of a queue far from each other, and a read of the file costs more than the
-//! copy of a record. So who finds several wanted records in one block reads all of it, and the next consumer finds it here.
-//! A block that few want is not worth that: wanted records are counted, and until they are enough each is read by itself.
+//! Concurrent producers scatter a queue's records across the log, and a file read costs more than copying a record. A
+//! reader that needs several records of one block therefore reads the whole block and caches it for the next consumer.
+//! A block is loaded only after enough of its records have been requested. Until then, each record is read separately.
 //!
-//! A block is kept only when the log has all of it, and is good only while the end of the log has not gone back. Where the log begins is for
-//! whoever reads to look at. Nothing here is needed: what is not kept is read again.
+//! Only blocks that lie entirely within the log are cached, and a truncation invalidates them. The reader must check
+//! that retention has not deleted the range. The cache is only an optimization: a miss falls back to the file.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::protocol::ids::PhysicalOffset;
 
-/// Bytes of a block; the last one of a file may be shorter. Fifty messages of 1 KiB.
+/// Size of a block, which holds about fifty messages of 1 KiB. The last block of a file may be shorter.
 pub(super) const BLOCK_BYTES: i64 = 64 << 10;
 
-/// Blocks of one store at most, 16 MiB: as far apart were the consumers of eight queues that read as fast as they could. With 4 MiB most blocks
-/// had to be read again for each of them (3.3 us a message instead of 2.1).
+/// Maximum blocks per store (16 MiB). In a measurement, consumers of eight queues reading at full speed drifted that
+/// far apart. With 4 MiB, most blocks were read again for each consumer (3.3 us per message instead of 2.1).
 const BLOCKS_MAX: usize = 256;
 
-/// Bytes of the blocks of all stores of the process at most.
+/// Maximum total size of the blocks of all stores in the process.
 const PROCESS_BYTES_MAX: usize = 64 << 20;
 
-/// Reading a block takes about as long as reading so many records one by one.
+/// Reading a block takes about as long as reading this many records separately.
 const BLOCK_READ_THRESHOLD: usize = 4;
 
-/// Bytes of the blocks of all stores.
+/// Current total size of the blocks of all stores.
 static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// The blocks of one store.
@@ -41,42 +41,43 @@ pub(crate) struct BlockCache {
 
 #[derive(Default)]
 struct Table {
-    /// Each block has one place, where its neighbours are not; empty while nobody reads.
+    /// A direct-mapped table in which adjacent blocks use different slots. Empty while the cache is idle.
     slots: Vec<CacheSlot>,
-    /// The newest block that had to go and nobody read any more: its memory is good for the next one.
+    /// The last evicted block that no reader was using. Its buffer is reused for the next block.
     spare: Option<Block>,
-    /// Somebody has looked for a block since the last [`BlockCache::clear_if_idle`].
+    /// Whether there was a lookup since the last [`BlockCache::clear_if_idle`].
     is_used: bool,
 }
 
 #[derive(Clone, Default)]
 struct CacheSlot {
     start: PhysicalOffset,
-    /// How often the log had been cut back when it was looked at.
+    /// The log's truncation count when this slot was filled.
     truncations: u64,
-    /// Records that were wanted of it while it was not here.
+    /// Number of records requested from this block while it was not cached.
     misses: usize,
     block: Option<Arc<Block>>,
 }
 
-/// Bytes of the log.
+/// A contiguous range of commit log bytes.
 pub(crate) struct Block {
     start: PhysicalOffset,
     bytes: Vec<u8>,
 }
 
-/// What there is of a block.
+/// The result of a cache lookup.
 pub(crate) enum BlockLookup {
-    /// All of it.
+    /// The block is cached.
     Hit(Arc<Block>),
-    /// Nothing, and it is worth reading, perhaps into the memory of an old one.
+    /// The block is not cached and is worth loading. May carry an old block whose buffer can be reused.
     Load(Option<Block>),
-    /// Nothing, and that is all right.
+    /// The block is not cached and not worth loading yet. Read the record directly.
     Bypass,
 }
 
 impl Block {
-    /// A block to be filled. None when all stores together have enough.
+    /// Returns a block to fill, reusing `spare` if its size matches. Returns `None` if the process-wide limit is
+    /// reached.
     pub(crate) fn new(start: PhysicalOffset, len: usize, spare: Option<Block>) -> Option<Block> {
         if let Some(mut block) = spare
             && block.bytes.len() == len
@@ -85,17 +86,16 @@ impl Block {
             return Some(block);
         }
         let allocated = PROCESS_BYTES.fetch_add(len, Ordering::Relaxed);
-        // Made in any case, for its end gives the bytes back.
+        // Create the block even when over the limit, because its `Drop` undoes the addition above.
         let block = Block { start, bytes: vec![0; len] };
         (allocated + len <= PROCESS_BYTES_MAX).then_some(block)
     }
 
-    /// To be filled.
     pub(super) fn bytes_mut(&mut self) -> &mut [u8] {
         &mut self.bytes
     }
 
-    /// The bytes from a position on, at most `len`; none when it begins elsewhere.
+    /// Returns up to `len` bytes at `position`, or an empty slice if `position` is outside the block.
     pub(crate) fn slice_from(&self, position: PhysicalOffset, len: usize) -> &[u8] {
         let at = usize::try_from(position - self.start).unwrap_or(usize::MAX);
         let rest = self.bytes.get(at..).unwrap_or_default();
@@ -110,7 +110,8 @@ impl Drop for Block {
 }
 
 impl BlockCache {
-    /// Looks for the block that starts at `start`, in which a record is wanted now and `next` more will be at once.
+    /// Looks up the block at `start` for one record. The caller will need `upcoming_records` more from it right
+    /// afterwards.
     pub(crate) fn lookup(&self, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> BlockLookup {
         let mut table = self.lock();
         table.is_used = true;
@@ -128,14 +129,14 @@ impl BlockCache {
         if should_load { BlockLookup::Load(table.spare.take()) } else { BlockLookup::Bypass }
     }
 
-    /// Keeps a block that was read while the log had been cut back so many times.
+    /// Caches a block that was read while the log's truncation count was `truncations`.
     pub(crate) fn insert(&self, block: Block, truncations: u64) -> Arc<Block> {
         let (start, block) = (block.start, Arc::new(block));
         *self.lock().slot(start) = CacheSlot { start, truncations, misses: 0, block: Some(Arc::clone(&block)) };
         block
     }
 
-    /// Forgets all blocks if nobody has looked for one since the last call.
+    /// Drops all blocks if there was no lookup since the last call.
     pub(crate) fn clear_if_idle(&self) {
         let mut table = self.lock();
         if !std::mem::take(&mut table.is_used) {
@@ -168,7 +169,7 @@ mod tests {
         block
     }
 
-    /// H: here, W: worth reading, L: left.
+    /// Returns `H` for a hit, `W` for a block worth loading and `L` for a block left unloaded.
     fn lookup(cache: &BlockCache, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> char {
         match cache.lookup(start, truncations, upcoming_records) {
             BlockLookup::Hit(block) => {
@@ -183,9 +184,9 @@ mod tests {
     #[test]
     fn a_block_is_loaded_after_enough_misses() {
         let cache = BlockCache::default();
-        assert_eq!(lookup(&cache, START, 0, BLOCK_READ_THRESHOLD - 1), 'W', "one consumer wants that many");
+        assert_eq!(lookup(&cache, START, 0, BLOCK_READ_THRESHOLD - 1), 'W', "one consumer requests enough records");
         let one_by_one: String = (0..BLOCK_READ_THRESHOLD).map(|_| lookup(&cache, START + BLOCK_BYTES, 0, 0)).collect();
-        assert_eq!(one_by_one, "LLLW", "one after the other does");
+        assert_eq!(one_by_one, "LLLW", "separate requests add up");
     }
 
     #[test]
@@ -194,7 +195,7 @@ mod tests {
         cache.insert(filled(START, 10, 1), 0);
         assert_eq!(lookup(&cache, START, 0, 0), 'H');
         assert_eq!(lookup(&cache, START, 1, 0), 'L');
-        assert_eq!(lookup(&cache, START, 0, 0), 'L', "it is forgotten for good");
+        assert_eq!(lookup(&cache, START, 0, 0), 'L', "a stale block is evicted permanently");
         cache.insert(filled(START, 10, 1), 1);
         let colliding = START + BLOCK_BYTES * i64::try_from(BLOCKS_MAX).unwrap();
         assert_eq!(lookup(&cache, colliding, 1, 0), 'L');

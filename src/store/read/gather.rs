@@ -1,4 +1,5 @@
-//! Records of a queue, gathered from the log into one piece of memory that holds nothing else: an answer keeps no more than it carries.
+//! Copies a queue's records from the commit log into one buffer that holds nothing else, so that a response pins no
+//! more memory than it carries.
 
 use std::sync::Arc;
 
@@ -8,23 +9,24 @@ use crate::store::commit_log::segments::{CommitLog, ReadMode};
 use crate::store::consume_queue::queue::Unit;
 use crate::store::error::ReadError;
 
-/// Neighbours of so many bytes together are read by themselves: a second copy would cost more than the read of the file.
+/// Contiguous records of at least this total size bypass the block cache, because the extra copy would cost more than
+/// the file read.
 const DIRECT_READ_BYTES: usize = 8 << 10;
 
-/// Gathers records.
+/// Collects records into one buffer from the tail cache, the block cache or the files.
 pub(crate) struct RecordGatherer<'a> {
     log: &'a CommitLog,
     blocks: &'a BlockCache,
     read_mode: ReadMode,
-    /// How often the log had been cut back at the beginning.
+    /// The log's truncation count when gathering began.
     truncations: u64,
-    /// Where the last record ended.
+    /// The block in which the previous record ended.
     block: Option<Arc<Block>>,
     pub(crate) bytes: Vec<u8>,
 }
 
 impl<'a> RecordGatherer<'a> {
-    /// For `len` bytes in all.
+    /// Creates a gatherer with capacity for `len` bytes.
     pub(crate) fn new(
         log: &'a CommitLog,
         blocks: &'a BlockCache,
@@ -41,8 +43,8 @@ impl<'a> RecordGatherer<'a> {
         }
     }
 
-    /// Adds `len` bytes of one file, where the first of `units` starts; the others may be wanted next. `false`, and nothing added, when they are
-    /// not (or no longer) all in the log.
+    /// Appends the `len` bytes at `start`, which is the position of the first of `units`. The other entries hint at
+    /// what is read next. Returns `false` and adds nothing if the bytes are not, or no longer, all in the log.
     pub(crate) fn add(&mut self, start: PhysicalOffset, len: usize, units: &[Unit]) -> Result<bool, ReadError> {
         if !self.log.contains(start, len) {
             return Ok(false);
@@ -63,7 +65,7 @@ impl<'a> RecordGatherer<'a> {
         read
     }
 
-    /// Copies out of blocks; `false` when one is not there, and perhaps only a part was copied.
+    /// Copies the range from cached blocks. Returns `false` if a block is unavailable, possibly after a partial copy.
     fn copy_from_blocks(&mut self, start: PhysicalOffset, len: usize, units: &[Unit]) -> bool {
         let (mut at, mut left) = (start, len);
         while left > 0 {
@@ -85,14 +87,14 @@ impl<'a> RecordGatherer<'a> {
         true
     }
 
-    /// The block that holds a byte, read if it is worth it.
+    /// Returns the block that contains `at`, loading it if that is worthwhile.
     fn find_block(&self, at: PhysicalOffset, units: &[Unit]) -> Option<Arc<Block>> {
         let base = self.log.base_of(at);
         let start = PhysicalOffset(at.0 - (at.0 - base) % BLOCK_BYTES);
         let end = (start + BLOCK_BYTES).min(self.log.file_end(at));
         let len = usize::try_from(end - start).unwrap_or(0);
         if !self.log.contains(start, len) {
-            // The end of the log is in it.
+            // The block is not entirely in the log, typically because the log ends inside it.
             return None;
         }
         let upcoming_records = units.iter().skip(1).take_while(|unit| unit.physical < end).count();
@@ -101,7 +103,8 @@ impl<'a> RecordGatherer<'a> {
             BlockLookup::Bypass => None,
             BlockLookup::Load(spare) => {
                 let mut block = Block::new(start, len, spare)?;
-                // Whatever went wrong: it may be in a part of the block that is not wanted.
+                // Ignore a read error: it may affect only a part of the block that is not needed, and the caller falls
+                // back to a direct read.
                 let read = self.log.read_into(start, block.bytes_mut(), self.read_mode);
                 let is_valid = matches!(read, Ok(true)) && self.log.truncations() == self.truncations;
                 is_valid.then(|| self.blocks.insert(block, self.truncations))
@@ -118,7 +121,7 @@ mod tests {
     use crate::env::{Disk, SystemDisk};
     use crate::store::files::open_files::OpenFiles;
 
-    /// Three blocks and a half in files of two; each byte is its position, as far as it fits.
+    /// The test log has two blocks per file and ends inside the fourth block. Each byte is derived from its position.
     const FILE_BYTES: i64 = 2 * BLOCK_BYTES;
     const LOG_END: i64 = 3 * BLOCK_BYTES + 5_000;
 
@@ -138,7 +141,7 @@ mod tests {
         locations.iter().map(|(at, size)| Unit { physical: PhysicalOffset(*at), size: *size, tags_code: 0 }).collect()
     }
 
-    /// Gathers records one by one; which of them are there, after comparing them with the log.
+    /// Gathers the records one by one, checks their bytes and returns which of them were found.
     fn gather(log: &CommitLog, blocks: &BlockCache, locations: &[(i64, i32)]) -> Vec<bool> {
         let units = units(locations);
         let mut gather = RecordGatherer::new(log, blocks, ReadMode::Blocking, 0);
@@ -164,7 +167,7 @@ mod tests {
             (0..).map(|index| (index * 3_777, size)).take_while(|(at, _)| at + 1_000 <= LOG_END).collect();
         let is_in_one_file = |(at, _): &(i64, i32)| at / FILE_BYTES == (at + 999) / FILE_BYTES;
         let expected: Vec<bool> = scattered.iter().map(is_in_one_file).collect();
-        // The second time out of the blocks of the first.
+        // The second pass reads from the blocks cached by the first.
         for _ in 0..2 {
             assert_eq!(gather(&log, &blocks, &scattered), expected);
         }
@@ -185,7 +188,7 @@ mod tests {
         let (log, blocks) = (log(&dir), BlockCache::default());
         let records = [(100, 50), (1_000, 50), (2_000, 50), (3_000, 50)];
         assert_eq!(gather(&log, &blocks, &records), [true; 4]);
-        // Other bytes come to the same place.
+        // Truncate the log and write different bytes at the same offsets.
         log.truncate(PhysicalOffset(500));
         log.open(0).unwrap().write_all_at(500, &[9; 5_000]).unwrap();
         log.set_written(PhysicalOffset(LOG_END));
@@ -193,7 +196,7 @@ mod tests {
         let units = units(&records);
         assert!(again.add(units[1].physical, 50, &units[1..]).unwrap());
         assert_eq!(again.bytes, [9; 50]);
-        // Retention has deleted the first file, of which there is a block.
+        // Retention deletes the first file while one of its blocks is cached.
         assert_eq!(gather(&log, &blocks, &[(100, 50)]), [true]);
         log.set_start(PhysicalOffset(FILE_BYTES));
         assert_eq!(gather(&log, &blocks, &[(100, 50)]), [false]);

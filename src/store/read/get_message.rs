@@ -11,16 +11,16 @@ use crate::store::consume_queue::queue::{Range, Unit};
 use crate::store::error::ReadError;
 use crate::store::recovery::corruption;
 
-/// Java reads at least so many bytes, whatever the client says.
+/// Lower bound for a request's byte limit, as in Java.
 const READ_BYTES_MIN: usize = 100;
 /// Java: `MAX_PULL_MSG_SIZE`.
 const READ_BYTES_MAX: usize = 128 << 20;
-/// Java: `maxFilterMessageSize` of 16,000 bytes: units that one read looks at.
+/// Number of queue entries that one filtered read examines (Java: `maxFilterMessageSize` of 16,000 bytes).
 const UNITS_MAX: usize = 800;
-/// Memory that is taken for an answer before its records are found; a frame is no longer.
+/// Maximum memory reserved for a response before its records are read. Equals the maximum frame size.
 const PREALLOCATED_BYTES_MAX: usize = 16 << 20;
 
-/// What to read.
+/// The parameters of a read from one queue.
 pub struct ReadRequest<'a> {
     /// Topic.
     pub topic: &'a str,
@@ -28,30 +28,30 @@ pub struct ReadRequest<'a> {
     pub queue: QueueId,
     /// The first message wanted.
     pub from: QueueOffset,
-    /// At most so many messages.
+    /// Maximum number of messages.
     pub max_messages: usize,
-    /// At most so many bytes, except that one message is always given.
+    /// Maximum number of bytes. The first message is returned even if it is larger.
     pub max_bytes: usize,
-    /// Which tags codes are wanted; none wants all.
+    /// Selects messages by tags code. `None` selects all.
     pub filter: Option<&'a (dyn Fn(i64) -> bool + Sync)>,
 }
 
 /// Java's `GetMessageStatus`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GetStatus {
-    /// Messages.
+    /// At least one message was found.
     Found,
-    /// Messages were there, none of them wanted.
+    /// Messages exist, but none matched the filter.
     NoMatchedMessage,
-    /// Retention is deleting them.
+    /// Retention is deleting the requested messages.
     MessageWasRemoving,
     /// The queue's entry could not be read.
     OffsetFoundNull,
-    /// Far behind the end.
+    /// The offset is greater than the queue's max offset.
     OffsetOverflowBadly,
-    /// At the end: nothing new yet.
+    /// The offset equals the max offset, so there is no new message yet.
     OffsetOverflowOne,
-    /// Before the beginning.
+    /// The offset is less than the queue's min offset.
     OffsetTooSmall,
     /// The queue has never had a message.
     NoMessageInQueue,
@@ -60,17 +60,17 @@ pub enum GetStatus {
 /// The outcome of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadResult {
-    /// What it found.
+    /// The status of the read.
     pub status: GetStatus,
-    /// Where to go on.
+    /// The offset for the next read.
     pub next: QueueOffset,
-    /// First message of the queue.
+    /// The queue's min offset.
     pub min: QueueOffset,
-    /// Next message to come.
+    /// The queue's max offset.
     pub max: QueueOffset,
     /// Records as stored, slices of one buffer.
     pub messages: Vec<Bytes>,
-    /// Bytes of them all.
+    /// Total size of the records.
     pub bytes: usize,
     /// The messages lie so far behind the end of the log that a slave should serve them (`suggestPullingFromSlave`).
     pub is_cold: bool,
@@ -82,14 +82,14 @@ impl ReadResult {
     }
 }
 
-/// The outcome of a read with its messages in one piece, as an answer carries them.
+/// The outcome of a read with its records in one buffer, as a pull response carries them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadBatch {
-    /// What was found, without the messages.
+    /// The status and offsets. Its `messages` is empty.
     pub read: ReadResult,
-    /// The records one behind the other.
+    /// The concatenated records.
     pub records: Bytes,
-    /// The length of each.
+    /// The length of each record.
     pub lengths: Vec<usize>,
 }
 
@@ -103,14 +103,15 @@ impl View {
     /// Reads messages of one queue.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] without patience when the device would be needed; [`ReadError::Failed`] when a read failed.
+    /// [`ReadError::WouldBlock`] if a `ReadMode::CacheOnly` read would wait for the disk, or [`ReadError::Failed`] on
+    /// an I/O error.
     pub fn read(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadResult, ReadError> {
         let ReadBatch { mut read, mut records, lengths } = self.read_batch(request, read_mode)?;
         read.messages = lengths.into_iter().map(|len| records.split_to(len)).collect();
         Ok(read)
     }
 
-    /// Reads messages of one queue into one piece.
+    /// Reads messages of one queue into a single buffer.
     ///
     /// # Errors
     /// As [`View::read`].
@@ -130,7 +131,7 @@ impl View {
         } else if from > range.max {
             return Ok(ReadBatch::empty(GetStatus::OffsetOverflowBadly, range.max, range));
         }
-        // Without a filter every unit is a message, and no more are needed than messages are wanted.
+        // Without a filter every entry yields a message, so no more entries are read than messages are requested.
         let limits = Limits {
             transfer: self.shared.settings().transfer.clone(),
             messages: request.max_messages,
@@ -142,20 +143,20 @@ impl View {
         };
         let units = self.shared.queues.read(&queue, from.0, units_max, read_mode)?;
         if units.is_empty() {
-            // Its file went with retention since the look at the range.
+            // Retention deleted the queue file after the range check.
             let range = queue.range();
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, range.min.max(from), range));
         }
         let selection = self.select(request, &units, &limits);
         let batch = self.load(selection, range, read_mode)?;
         if self.shared.log.truncations() != truncations {
-            // The units may point to where other records stand by now.
+            // The log was truncated, so the entries may now point to different records.
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, from, queue.range()));
         }
         Ok(batch)
     }
 
-    /// Picks units until the batch is full.
+    /// Selects queue entries until the batch is full.
     fn select(&self, request: &ReadRequest<'_>, units: &[Unit], limits: &Limits) -> Selection {
         let end = self.shared.log.written();
         let hot_bytes = self.shared.options.hot_bytes();
@@ -179,12 +180,12 @@ impl View {
         selection
     }
 
-    /// Reads the records; neighbours in the log with one read.
+    /// Reads the selected records, using one read for records that are adjacent in the log.
     fn load(&self, selection: Selection, range: Range, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
         let mut read = ReadResult::empty(GetStatus::NoMatchedMessage, selection.next, range);
         read.is_cold = selection.is_cold;
         let log = &self.shared.log;
-        // A damaged unit may say any length.
+        // Limit the allocation, because a corrupt entry may have any size.
         let expected = selection.bytes.min(PREALLOCATED_BYTES_MAX);
         let mut gatherer = RecordGatherer::new(log, &self.shared.block_cache, read_mode, expected);
         let mut lengths = Vec::with_capacity(selection.units.len());
@@ -195,7 +196,7 @@ impl View {
             if gatherer.add(start, len, rest)? {
                 self.retain_valid_records(&mut gatherer.bytes, before, run, read.is_cold, &mut lengths);
             } else if lengths.is_empty() {
-                // Retention was faster.
+                // Retention deleted the records in the meantime.
                 read.status = GetStatus::MessageWasRemoving;
             }
             rest = &rest[run.len()..];
@@ -209,8 +210,8 @@ impl View {
 }
 
 impl View {
-    /// Leaves out what is no message any more: clients stop at it and drop what comes behind it. Bodies are compared with their CRC only where they
-    /// come from the disk.
+    /// Removes corrupt records from the buffer, because clients stop at such a record and drop all that follow. Body
+    /// CRCs are checked only for records that are likely to come from the disk.
     fn retain_valid_records(
         &self,
         bytes: &mut Vec<u8>,
@@ -239,16 +240,16 @@ impl View {
     }
 }
 
-/// What one answer holds at most.
+/// The size limits of one response.
 struct Limits {
     transfer: Transfer,
-    /// What the request says.
+    /// The message limit of the request.
     messages: usize,
     bytes: usize,
 }
 
 impl Limits {
-    /// Messages at most, of records that are in memory or on disk only.
+    /// Returns the message limit for records that are in memory (`is_hot`) or only on disk.
     fn messages(&self, is_hot: bool) -> usize {
         let messages = if is_hot { self.transfer.memory_messages } else { self.transfer.disk_messages };
         self.messages.min(messages as usize)
@@ -266,7 +267,7 @@ impl Limits {
     }
 }
 
-/// Units to load.
+/// The queue entries selected for loading.
 struct Selection {
     units: Vec<Unit>,
     bytes: usize,
@@ -274,7 +275,7 @@ struct Selection {
     is_cold: bool,
 }
 
-/// The first units whose records lie side by side in one file, and their bytes.
+/// Returns the leading entries whose records are adjacent in one file, and their total size.
 fn contiguous_prefix(units: &[Unit], segment_bytes: i64) -> Option<(&[Unit], usize)> {
     let first = units.first()?;
     let file_end = first.physical.0 - first.physical.0.rem_euclid(segment_bytes) + segment_bytes;

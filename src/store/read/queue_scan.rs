@@ -1,4 +1,5 @@
-//! A run of a queue as the broker reads it for itself: every place is accounted for, also one whose message is gone.
+//! Queue scans for the broker's own services. Unlike a pull, a scan returns an entry for every offset, even if its
+//! message is gone.
 
 use bytes::Bytes;
 
@@ -10,39 +11,39 @@ use crate::store::consume_queue::queue::Unit;
 use crate::store::error::ReadError;
 use crate::store::recovery::corruption;
 
-/// How long a run may be.
+/// The size limits of one scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanLimit {
-    /// Places at most.
+    /// Maximum number of entries.
     pub messages: usize,
-    /// It ends with the record that reaches so many bytes.
+    /// The scan ends with the record that reaches this total size.
     pub bytes: usize,
 }
 
-/// Places of a queue that follow each other.
+/// Consecutive entries of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueScan {
-    /// In their order.
+    /// The entries in offset order.
     pub entries: Vec<ScanEntry>,
-    /// Where to go on.
+    /// The offset for the next scan.
     pub next: QueueOffset,
 }
 
-/// One place of a queue.
+/// One queue offset and its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanEntry {
-    /// Which.
+    /// The queue offset.
     pub offset: QueueOffset,
     /// Where its record starts.
     pub physical: PhysicalOffset,
-    /// As the consume queue has it.
+    /// The tags code from the consume queue entry.
     pub tags_code: i64,
-    /// None when it has expired or is damaged. All records of a run share one buffer.
+    /// The record, or `None` if it has expired or is corrupt. All records of a scan share one buffer.
     pub record: Option<Bytes>,
 }
 
 impl View {
-    /// Reads a queue from a place on, or from its first message if that comes later. Bodies are compared with their CRC.
+    /// Scans a queue from `from`, or from its min offset if that is greater. Verifies body CRCs.
     ///
     /// # Errors
     /// As [`View::read`].
@@ -66,7 +67,7 @@ impl View {
         let units = self.shared.queues.read(&queue, first.0, count, read_mode)?;
         let (mut records, lengths) = self.gather_records(&units, limit.bytes, read_mode)?;
         if self.shared.log.truncations() != truncations {
-            // The units may point to where other records stand by now.
+            // The log was truncated, so the entries may now point to different records.
             return empty(first);
         }
         let mut scan = QueueScan { entries: Vec::with_capacity(lengths.len()), next: first };
@@ -84,7 +85,8 @@ impl View {
         Ok(scan)
     }
 
-    /// The records of the first units, and the length of each: 0 where the log has none.
+    /// Reads the records of `units` until `max_bytes` is reached. Returns them with their lengths, using 0 for a record
+    /// that is not in the log.
     fn gather_records(
         &self,
         units: &[Unit],

@@ -1,4 +1,4 @@
-//! From a time to a message (Java: `ConsumeQueue.getOffsetInQueueByTime`, `binarySearchInQueueByTime`).
+//! Lookup of a queue offset by timestamp (Java: `ConsumeQueue.getOffsetInQueueByTime`, `binarySearchInQueueByTime`).
 
 use super::view::View;
 use crate::protocol::headers::offset::Boundary;
@@ -8,10 +8,11 @@ use crate::store::consume_queue::table::partition_point;
 use crate::store::error::ReadError;
 
 impl View {
-    /// The message of a queue for a time. Store times grow with the queue, except where the clock was set back.
+    /// Returns the queue offset for a timestamp. The binary search assumes that store times increase along the queue,
+    /// which holds unless the clock was set back.
     ///
-    /// One difference to Java: where that returns 0 or the start of a file whose first messages are deleted already, this returns
-    /// the first message there is.
+    /// Where Java returns 0 or the start of a file whose first messages have expired, this returns the queue's min
+    /// offset.
     ///
     /// # Errors
     /// As [`View::record_at`].
@@ -25,7 +26,7 @@ impl View {
     ) -> Result<QueueOffset, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(QueueOffset(0)) };
         let range = queue.range();
-        // What is deleted was stored before everything that is there.
+        // A deleted message (`None`) counts as older than all remaining ones.
         let store_time_at = |offset: i64| -> Result<Option<Millis>, ReadError> {
             match self.shared.queues.read(&queue, offset, 1, read_mode)?.first() {
                 Some(unit) if !unit.is_blank() => self.unit_store_time(unit, read_mode),

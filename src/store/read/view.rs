@@ -1,4 +1,5 @@
-//! The store as readers see it: many tasks, at any time, beside the one that writes (Java: `DefaultMessageStore.getMessage`).
+//! The read-only view of the store, which any number of tasks may use concurrently with the writer (Java:
+//! `DefaultMessageStore.getMessage`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::store::shared::Shared;
 
 /// Java: `maxMsgsNumBatch`, the records one query may return.
 const QUERY_RECORDS_MAX: usize = 64;
-/// Most records are shorter; longer ones cost a second read.
+/// Size of the first read of a record of unknown length. Most records are shorter, and longer ones need a second read.
 const FIRST_READ_BYTES: usize = 4096;
 
 /// A handle for reading; clones are cheap.
@@ -38,9 +39,9 @@ pub struct Usage {
     pub log_start: PhysicalOffset,
     /// The end of the log.
     pub written: PhysicalOffset,
-    /// How far it is durable.
+    /// The offset up to which the log is durable.
     pub flushed: PhysicalOffset,
-    /// How far messages are readable.
+    /// The offset up to which messages are readable.
     pub dispatched: PhysicalOffset,
     /// Bytes appended and not yet durable.
     pub flush_behind_bytes: i64,
@@ -48,15 +49,16 @@ pub struct Usage {
     pub dispatch_behind_bytes: i64,
     /// Bytes of the log that may be read.
     pub log_bytes: i64,
-    /// Files of the log.
+    /// Number of commit log files.
     pub segments: i64,
-    /// Used share of the commit log's disk, 0 to 1, as of the last look.
+    /// Used fraction of the commit log's disk, from 0 to 1, as of the last disk usage check.
     pub disk_used_ratio: f64,
-    /// Space of that disk; zeros before the first look.
+    /// Total and available space of the commit log's disk. Zero before the first check.
     pub disk: DiskSpace,
-    /// Used share of the disk of the consume queues and the index: the same where the log has none of its own.
+    /// Used fraction of the disk that holds the consume queues and the index. Equals `disk_used_ratio` unless the log
+    /// is on a separate disk.
     pub queues_disk_used_ratio: f64,
-    /// Store time of the oldest message, if it could be read at once.
+    /// Store time of the oldest message, if it could be read without blocking.
     pub earliest_store_time: Option<Millis>,
     /// Store time of the newest message since start.
     pub newest_store_time: Millis,
@@ -64,16 +66,16 @@ pub struct Usage {
     pub index_bytes: u64,
 }
 
-/// Which records have a key.
+/// A query for messages by key.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyQuery<'a> {
-    /// Their topic.
+    /// The topic to search.
     pub topic: &'a str,
-    /// A word of KEYS, a UNIQ_KEY, or with `tag` a tag.
+    /// A word of `KEYS`, a `UNIQ_KEY`, or a tag if `is_tag` is set.
     pub key: &'a str,
-    /// `indexType` T of 5.5: look for a tag.
+    /// Whether `key` is a tag (`indexType` `T` in RocketMQ 5.5).
     pub is_tag: bool,
-    /// At most so many; 64 is the limit.
+    /// Maximum number of records, capped at 64.
     pub max: usize,
     /// Oldest store time.
     pub begin: Millis,
@@ -81,7 +83,7 @@ pub struct KeyQuery<'a> {
     pub end: Millis,
 }
 
-/// What a query found.
+/// The result of a key query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyRecords {
     /// Records, oldest first.
@@ -97,28 +99,31 @@ impl View {
         View { shared }
     }
 
-    /// First and next message of a queue; zeros for a queue that does not exist.
+    /// Returns a queue's min and max offsets, or zeros if the queue does not exist.
     #[must_use]
     pub fn queue_range(&self, topic: &str, queue: QueueId) -> Range {
         self.shared.queues.get(topic, queue).map(|queue| queue.range()).unwrap_or_default()
     }
 
-    /// The number that the next message of a queue gets while this store leads: what is not dispatched counts too.
+    /// Returns the offset that the queue's next message gets while this store leads. Accounts for undispatched messages
+    /// too.
     #[must_use]
     pub fn next_queue_offset(&self, topic: &str, queue: QueueId) -> QueueOffset {
         self.shared.queues.get(topic, queue).map(|queue| queue.next_offset()).unwrap_or_default()
     }
 
-    /// Topics that have queues, by name.
+    /// Returns the sorted names of the topics that have queues.
     #[must_use]
     pub fn topics(&self) -> Vec<Arc<str>> {
         self.shared.queues.topics()
     }
 
-    /// The record that starts at a position; none when no record does, or when it is damaged: whoever asks may make another message of it.
+    /// Returns the record at `position`, or `None` if no record starts there or it is corrupt. The CRC is checked
+    /// because the caller may build a new message from the record.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] without patience, or a failed read.
+    /// [`ReadError::WouldBlock`] if a `ReadMode::CacheOnly` read would wait for the disk, or the error of a failed
+    /// read.
     pub fn record_at(&self, position: PhysicalOffset, read_mode: ReadMode) -> Result<Option<Bytes>, ReadError> {
         let log = &self.shared.log;
         let end = self.shared.dispatched();
@@ -152,39 +157,40 @@ impl View {
         (self.shared.log.start().min(written), written)
     }
 
-    /// How far the log is durable.
+    /// Returns the offset up to which the log is durable.
     #[must_use]
     pub fn flushed(&self) -> PhysicalOffset {
         self.shared.flushed()
     }
 
-    /// Whether the disk has room for messages, as far as is known.
+    /// Returns whether the disk had space for messages at the last write or disk usage check.
     #[must_use]
     pub fn has_disk_space(&self) -> bool {
         !self.shared.is_full.load(Ordering::Relaxed)
     }
 
-    /// Retention wants the log below this position, and waits until what is still needed of it is appended again.
+    /// Returns the offset below which retention wants to delete the log, while it waits for records that are still
+    /// needed to be appended again.
     #[must_use]
     pub fn expiring_before(&self) -> Option<PhysicalOffset> {
         self.shared.expiring_before()
     }
 
-    /// How far messages are shown.
+    /// Returns the offset up to which messages are readable.
     #[must_use]
     pub fn dispatched(&self) -> PhysicalOffset {
         self.shared.dispatched()
     }
 
-    /// Where the copy of a slave without a byte begins: the start of the newest file, as in Java
+    /// Returns the offset at which an empty slave starts to replicate: the start of the newest file, as in Java
     /// (`DefaultHAConnection.WriteSocketService`).
     #[must_use]
     pub fn log_start_for_empty_slave(&self) -> PhysicalOffset {
         PhysicalOffset(self.shared.log.base_of(self.shared.log.written()))
     }
 
-    /// The log from a position on as it lies on disk, for a slave: at most `max` bytes, all of one file, none of them behind
-    /// the end of the log. None at the end, and where the log is not (any more).
+    /// Reads raw log bytes for replication: at most `max` bytes at `from`, from one file and not past the end of the
+    /// log. Returns `None` if `from` is at the end of the log or outside it.
     ///
     /// # Errors
     /// As [`View::record_at`].
@@ -197,7 +203,7 @@ impl View {
         log.read_up_to(from, written, max, read_mode)
     }
 
-    /// One entry of a consume queue; none when there is no such message any more or yet.
+    /// Returns one consume queue entry, or `None` if the queue has no message at `offset`.
     ///
     /// # Errors
     /// As [`View::record_at`].
@@ -250,7 +256,7 @@ impl View {
         }
     }
 
-    /// The store time of the record a unit points to.
+    /// Returns the store time of the record that a queue entry points to.
     pub(super) fn unit_store_time(&self, unit: &Unit, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
         // Both hosts may be IPv6: the store time ends at byte 76 at the latest.
         let len = usize::try_from(unit.size).unwrap_or(0).min(76);
@@ -258,12 +264,13 @@ impl View {
         Ok(store_time_of(&bytes))
     }
 
-    /// Records by key, newest 64 at most.
+    /// Returns the newest records with a key, at most 64.
     ///
-    /// Unlike Java, which returns whatever shares the key's hash, only records that have the key are returned.
+    /// Java returns every record whose key has the same hash. This returns only records that have the key itself. It
+    /// may block, so call it on the I/O pool.
     ///
     /// # Errors
-    /// A failed read. May block: for the I/O pool.
+    /// The error of a failed read.
     pub fn query_key(&self, query: &KeyQuery<'_>) -> Result<KeyRecords, Error> {
         let hash = match query.is_tag {
             true => dispatcher::tag_hash(query.topic, query.key),
@@ -307,10 +314,10 @@ impl View {
         topics
     }
 
-    /// Where all queues end that ever had a message.
+    /// Returns the max offsets of all queues that ever had a message.
     #[must_use]
     pub fn queue_ends(&self) -> QueueEnds {
-        // Looked at first: what comes meanwhile may be counted or not.
+        // Read the position first, so that the offsets cover at least all records before it.
         let position = self.shared.dispatched().0;
         let mut ends: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
         for queue in self.shared.queues.all() {
@@ -322,7 +329,7 @@ impl View {
         QueueEnds { ends, position }
     }
 
-    /// Messages that queues hold, of these topics.
+    /// Returns the number of unexpired messages in the topics that `includes_topic` selects.
     pub fn retained_messages(&self, includes_topic: impl Fn(&str) -> bool) -> i64 {
         self.shared.queues.retained_messages(includes_topic)
     }
@@ -340,7 +347,7 @@ impl View {
     #[must_use]
     pub fn usage(&self) -> Usage {
         let log = &self.shared.log;
-        // Read in the order in which they grow, so that no difference is negative.
+        // Read the smaller offsets first, so that concurrent appends cannot make a difference negative.
         let dispatched = self.shared.dispatched();
         let flushed = self.shared.flushed();
         let written = log.written();
@@ -366,7 +373,7 @@ impl View {
     }
 }
 
-/// STORETIMESTAMP of the record whose first 76 bytes these are.
+/// Extracts STORETIMESTAMP from the first 76 bytes of a record.
 pub(crate) fn store_time_of(bytes: &[u8]) -> Option<Millis> {
     // SYSFLAG says whether the born host before it has 8 or 20 bytes.
     let v6 = bytes.get(39)? & 0x10 != 0;

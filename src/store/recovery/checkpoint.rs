@@ -1,14 +1,15 @@
-//! The file `checkpoint` (Java: `StoreCheckpoint`): from where recovery must read the log again.
+//! The `checkpoint` file (Java: `StoreCheckpoint`), which tells recovery where to start replaying the commit log.
 //!
 //! ```text
 //!    0 store time of the newest flushed message        24 flushed offset of the master (slaves)
 //!    8 store time of the newest flushed queue entry    32 confirmed offset (controller mode)
 //!   16 store time of the newest flushed index key      40 log position up to which the queues are flushed (5.5)
-//! 4064 ours: "MQC1", CRC, copy of 40, messages in all queues or -1
+//! 4064 mqcontainer extension: "MQC1", CRC, copy of the field at 40, messages in all queues or -1
 //! ```
 //!
-//! Nothing in it is ever ahead of what is durable. Java leaves the bytes after 48 alone and moves 40, so our own mark counts
-//! only while its copy agrees: then position 40 is known to be the start of a record, and what the queues must hold is known.
+//! No value in the file is ever ahead of what is durable. A Java broker updates the field at byte 40 but leaves the
+//! bytes after 48 alone, so the extension is valid only while its copy matches that field. A valid extension guarantees
+//! that the position is a record boundary, and can state how many messages the queues must hold.
 
 use std::path::Path;
 
@@ -16,7 +17,7 @@ use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::store::error::Error;
 
-/// Java maps one page.
+/// The file is one memory page long, because Java maps one page.
 const FILE_BYTES: usize = 4096;
 const EXTENSION_OFFSET: usize = 4064;
 const EXTENSION_MAGIC: [u8; 4] = *b"MQC1";
@@ -31,14 +32,16 @@ pub(crate) struct Checkpoint {
     pub(crate) confirmed: i64,
     /// All records before it are in flushed consume queues; 0 when unknown.
     pub(crate) queues_position: PhysicalOffset,
-    /// What we know more; none when Java wrote the file last.
+    /// The mqcontainer extension; `None` if a Java broker wrote the file last.
     pub(crate) extension: Option<CheckpointExtension>,
 }
 
-/// Our mark: `queues_position` is the start of a record, or the end of the log.
+/// The mqcontainer extension. Its presence guarantees that `queues_position` is the start of a record or the end of the
+/// log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CheckpointExtension {
-    /// Sum of the ends of all consume queues at `queues_position`; unknown when more than that was dispatched already.
+    /// Sum of the max offsets of all consume queues at `queues_position`; `None` if unknown, for example because
+    /// dispatch had already passed that position.
     pub(crate) message_count: Option<i64>,
 }
 
@@ -68,7 +71,7 @@ impl Checkpoint {
         bytes
     }
 
-    /// A shorter file reads as if zeros followed; a negative position is none.
+    /// Parses a checkpoint. Missing bytes read as zeros, and a negative queue position reads as 0 (unknown).
     pub(crate) fn from_bytes(bytes: &[u8]) -> Checkpoint {
         let read_i64 = |at: usize| bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |c| i64::from_be_bytes(*c));
         let position = read_i64(40).max(0);
@@ -89,8 +92,8 @@ impl Checkpoint {
         }
     }
 
-    /// Queues and log are trusted only below a position from now on. The times are not: they do not say which of two records of
-    /// one millisecond is meant, and 0 means the oldest file.
+    /// Returns a checkpoint that vouches for queues and log only below `position`. The queue timestamp is reset to 0,
+    /// which selects the oldest file, because a timestamp cannot distinguish two records of the same millisecond.
     pub(crate) fn lowered_to(self, position: PhysicalOffset) -> Checkpoint {
         Checkpoint {
             queues_position: self.queues_position.min(position),
@@ -102,7 +105,8 @@ impl Checkpoint {
         }
     }
 
-    /// Queues are about to go: their messages are missing in the sum from now on, which must not look like a loss.
+    /// Removes the message count from the saved checkpoint. Call this before deleting queues, so that recovery does not
+    /// mistake the lower total for data loss.
     pub(crate) fn clear_message_count(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
         let without_count = Some(CheckpointExtension { message_count: None });
         if self.extension.is_none_or(|extension| extension.message_count.is_none()) {
@@ -114,7 +118,7 @@ impl Checkpoint {
         Ok(())
     }
 
-    /// The checkpoint of a store; an empty one when there is none.
+    /// Loads the checkpoint, or returns an empty one if the file does not exist.
     pub(crate) fn load(disk: &dyn Disk, path: &Path) -> Result<Checkpoint, Error> {
         if !disk.exists(path) {
             return Ok(Checkpoint::default());
@@ -122,7 +126,7 @@ impl Checkpoint {
         Ok(Checkpoint::from_bytes(&disk.read(path).map_err(Error::io("read", path))?))
     }
 
-    /// Writes in place, as Java does: one page, and a torn write loses at most our mark.
+    /// Writes the file in place, as Java does. It is a single page, and a torn write loses at most the extension.
     pub(crate) fn save(self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
         let is_new = !disk.exists(path);
         let file = disk.open(path, OpenMode::Create { len: FILE_BYTES as u64 }).map_err(Error::io("open", path))?;

@@ -1,13 +1,14 @@
-//! Records that are not whole any more, with good ones behind them: a disk has turned a bit or lost a sector.
+//! Repair of corrupt records in the middle of the commit log, caused by a flipped bit or a lost sector.
 //!
 //! ```text
-//! before   | record | rec#rd | record |        its size, magic or place is wrong, or its body is not that of its CRC
-//! after    | record | mended | record |        the record itself when only its frame was hit, else one that every reader passes over
+//! before   | record | corrupt  | record |   wrong size, magic or position, or the body does not match its CRC
+//! after    | record | repaired | record |   the original if only its framing was corrupt, else one that readers skip
 //! ```
 //!
-//! What is mended has the length of what stood there and is a record by everybody's rule, so that consumers, slaves of any release and Java get past it.
-//! A message that is lost becomes one that was rolled back: those are in no queue. It names its own position as that of its half message, which
-//! no transaction does, and by this mark its number in its queue stays taken here. As much of it as possible stays as it was found.
+//! The replacement has the length of the corrupt bytes and is a valid record, so that consumers, slaves of any release
+//! and Java brokers can read past it. A lost message is rewritten as a rolled-back transaction message, which is never
+//! delivered. Its half message position is set to its own position, which no real transaction does. This marker lets
+//! the store keep the message's queue offset occupied. As many of the original bytes as possible are preserved.
 
 use bytes::Bytes;
 
@@ -20,11 +21,12 @@ use crate::store::commit_log::record::{self, RecordParseResult};
 use crate::store::commit_log::segments::{CommitLog, ReadMode};
 use crate::store::error::{Error, ReadError};
 
-/// Behind so many zeros nothing is looked for in a file.
+/// The search for a valid record in a file stops after this many consecutive zero bytes.
 const ZEROS_MAX: usize = 4 << 20;
 /// The log is searched in pieces of this many bytes.
 const WINDOW_BYTES: usize = 1 << 20;
-/// Of a longer gap records are made one behind the other, so that who reads one needs no more memory than for a message.
+/// Maximum size of one replacement record. A longer gap is filled with several records, so that reading one needs no
+/// more memory than reading a message.
 const GAP_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a record up to its body, both hosts IPv4.
 const HEADER_BYTES: usize = 88;
@@ -33,19 +35,19 @@ const QUEUE_OFFSET_AT: usize = 20;
 const PHYSICAL_OFFSET_AT: usize = 28;
 const SYS_FLAG_AT: usize = 36;
 
-/// What stands where a damaged record was.
+/// The replacement for a corrupt record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Repaired {
-    /// As long as what was damaged.
+    /// The bytes to write over the corrupt ones. They have the same length, unless `ends_file` is set.
     pub(crate) bytes: Vec<u8>,
-    /// No message is lost: size, magic or position were wrong, and nothing else.
+    /// Whether the message was fully restored, because only its framing (such as size, magic or position) was corrupt.
     pub(crate) is_lossless: bool,
-    /// It is the blank: nothing else of the file can be read.
+    /// Whether the replacement is an end-of-file blank, because the rest of the file is unreadable.
     pub(crate) ends_file: bool,
 }
 
 impl Repaired {
-    /// Nothing from `position` on can be read in its file.
+    /// Returns an end-of-file blank for a file that is unreadable from `position` on.
     pub(super) fn rest_of_file(position: PhysicalOffset, file_end: PhysicalOffset) -> Repaired {
         let remaining = i32::try_from(file_end - position).unwrap_or(i32::MAX);
         let mut bytes = blank(remaining).to_vec();
@@ -54,15 +56,16 @@ impl Repaired {
     }
 }
 
-/// Damage in bytes that are still coming.
+/// Search state for a corrupt region whose bytes are still arriving from the master.
 #[derive(Debug, Default)]
 pub(crate) struct CorruptRegion {
-    /// In so many of them the log does not go on.
+    /// Number of leading bytes already known to contain no start of a valid record.
     searched_bytes: usize,
 }
 
 impl CorruptRegion {
-    /// What to write in place of the bytes that have come from `position` on, or of the first of them; none as long as nobody knows.
+    /// Returns the replacement for `bytes`, which start at `position`, or for a prefix of them. Returns `None` if more
+    /// bytes are needed to find the end of the corruption.
     pub(crate) fn repair(
         &mut self,
         bytes: &[u8],
@@ -93,13 +96,14 @@ impl CorruptRegion {
     }
 }
 
-/// Whether a record stands for a message that is lost.
+/// Returns whether a record is the placeholder for a lost message.
 pub(crate) fn is_lost(record: &RecordView<'_>) -> bool {
     record.prepared_transaction_offset == record.physical_offset
         && sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK
 }
 
-/// Whether a client can read the record that a queue says is at a position, and all that lies behind it in an answer.
+/// Returns whether the record that a consume queue locates at `position` can be sent to a client. A corrupt record
+/// would also make the following records of the response unreadable.
 pub(crate) fn is_readable(bytes: &[u8], position: PhysicalOffset, check_body: bool) -> bool {
     RecordFrame::parse(bytes).is_some_and(|frame| {
         let is_live = sys_flag::transaction(frame.sys_flag) != sys_flag::TRANSACTION_ROLLBACK;
@@ -108,7 +112,8 @@ pub(crate) fn is_readable(bytes: &[u8], position: PhysicalOffset, check_body: bo
     })
 }
 
-/// The length of the record at the start of `bytes`, when its parts agree on it although its body is not what it was.
+/// Returns the length of the record at the start of `bytes` if its length fields are consistent. The body CRC is not
+/// checked.
 pub(super) fn framed_len(bytes: &[u8], position: PhysicalOffset) -> Option<usize> {
     match record::parse_at(bytes, position, BodyCrc::Trust) {
         RecordParseResult::Record(record) => Some(record.bytes.len()),
@@ -116,12 +121,12 @@ pub(super) fn framed_len(bytes: &[u8], position: PhysicalOffset) -> Option<usize
     }
 }
 
-/// How much of a gap of so many bytes is mended at a time.
+/// Returns how many bytes of a corrupt gap one replacement record covers.
 pub(crate) fn repair_len(gap: usize) -> usize {
     if gap >= GAP_BYTES_MAX + RECORD_SIZE_MIN { GAP_BYTES_MAX } else { gap }
 }
 
-/// Makes a record of what was damaged from `position` on, all of it.
+/// Turns all of `corrupt`, which starts at `position`, into one valid record.
 pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Repaired {
     let mut bytes = corrupt.to_vec();
     write_field(&mut bytes, 0, &i32::try_from(corrupt.len()).unwrap_or(i32::MAX).to_be_bytes());
@@ -137,7 +142,8 @@ pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Repaired {
     Repaired { bytes: filler_record(corrupt, position), ..Repaired::default() }
 }
 
-/// Looks for the one bit of the head or of a length whose turn keeps the parts from adding up.
+/// Searches the header and the length fields for a single flipped bit that makes the record inconsistent. Returns
+/// `true` if it found and corrected one.
 fn repair_bit_flip(bytes: &mut [u8], position: PhysicalOffset) -> bool {
     let lengths = RecordFrame::lengths_at(bytes);
     let suspects = (SYS_FLAG_AT..HEADER_BYTES + 24).chain(lengths.into_iter().flat_map(|at| at..at + 2));
@@ -158,7 +164,7 @@ fn is_body_valid(bytes: &[u8], position: PhysicalOffset) -> bool {
     matches!(record::parse_at(bytes, position, BodyCrc::Check), RecordParseResult::Record(_))
 }
 
-/// The parts of a record add up: what of its body?
+/// Checks the body CRC of a record with consistent framing, and marks the message as lost if the body is corrupt.
 fn verify_body(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaired {
     let RecordParseResult::Record(record) = record::parse_at(&bytes, position, BodyCrc::Trust) else {
         return Repaired::default();
@@ -166,7 +172,7 @@ fn verify_body(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaired {
     let (crc, flags) = (body_crc(record.body), record.sys_flag);
     let is_lossless = if record.body.is_empty() { true } else { (crc ^ record.body_crc).count_ones() <= 1 };
     if is_lossless {
-        // At most the CRC itself was hit.
+        // The body is intact. At most the stored CRC is corrupt.
         write_field(&mut bytes, CRC_AT, &crc.to_be_bytes());
     } else {
         mark_lost(&mut bytes, position, crc, flags);
@@ -182,18 +188,18 @@ fn mark_lost(record: &mut [u8], position: PhysicalOffset, crc: u32, flags: i32) 
     write_field(record, HEADER_BYTES - 12 + hosts * 12, &position.0.to_be_bytes());
 }
 
-/// Gives a record the number that it had in its queue.
+/// Overwrites the queue offset of a record.
 pub(super) fn set_queue_offset(bytes: &mut [u8], queue_offset: i64) {
     write_field(bytes, QUEUE_OFFSET_AT, &queue_offset.to_be_bytes());
 }
 
-/// Makes a record one of no queue: nobody knows in which it was.
+/// Marks a record as rolled back, which keeps it out of every queue. Used when its original queue is unknown.
 pub(super) fn mark_rolled_back(bytes: &mut [u8], record: &RecordView<'_>) {
     let flags = sys_flag::with_transaction(record.sys_flag, sys_flag::TRANSACTION_ROLLBACK);
     write_field(bytes, SYS_FLAG_AT, &flags.to_be_bytes());
 }
 
-/// A record without topic and queue, because nobody knows how many messages of which these were.
+/// Builds a filler record without topic or queue, for bytes that held an unknown number of messages of unknown queues.
 fn filler_record(corrupt: &[u8], position: PhysicalOffset) -> Vec<u8> {
     let mut record = corrupt.to_vec();
     let body = record.len().saturating_sub(RECORD_SIZE_MIN);
@@ -215,8 +221,8 @@ fn write_field(record: &mut [u8], at: usize, value: &[u8]) {
     }
 }
 
-/// The first place from `from` on where something says that it belongs there: a record, or a blank that reaches to the end of the file.
-/// `bytes` begin at `start`.
+/// Returns the first index at or after `from` where a record may start: either a header that states its own position,
+/// or a blank that reaches the end of the file. `start` is the log position of `bytes[0]`.
 pub(super) fn next_candidate(
     bytes: &[u8],
     start: PhysicalOffset,
@@ -249,8 +255,8 @@ fn is_end_of_file_blank(bytes: &[u8], position: PhysicalOffset, file_end: Physic
     i32::try_from(file_end - position).is_ok_and(|remaining| bytes.get(..BLANK_SIZE) == Some(&blank(remaining)[..]))
 }
 
-/// Where the log goes on behind damage at `position`: at a whole record or the blank of the same file, or at the start of a later file. None
-/// when nothing up to `end` is whole.
+/// Finds where the log resumes after corruption at `position`: at a valid record or the blank of the same file, or in a
+/// later file. Returns `None` if nothing up to `end` is valid.
 pub(crate) fn find_next_valid(
     log: &CommitLog,
     position: PhysicalOffset,
@@ -278,7 +284,7 @@ pub(crate) fn find_next_valid(
     }
 }
 
-/// The first whole record from a position on in its file.
+/// Returns the position of the first valid record or blank in `from..file_end`.
 fn find_in_file(
     log: &CommitLog,
     from: PhysicalOffset,
@@ -300,14 +306,14 @@ fn find_in_file(
             }
             at = candidate + 1;
         }
-        // A claim may begin in this piece and end in the next.
+        // Windows overlap, because a candidate header may span two of them.
         let step = if bytes.len() < WINDOW_BYTES { bytes.len() } else { WINDOW_BYTES - SYS_FLAG_AT };
         start = start + i64::try_from(step).unwrap_or(0);
     }
     Ok(None)
 }
 
-/// Whether a whole record or the blank of its file stands at a position.
+/// Returns whether a valid record or end-of-file blank starts at `position`.
 fn is_valid_at(log: &CommitLog, position: PhysicalOffset, end: PhysicalOffset) -> Result<bool, Error> {
     let mut bytes = read(log, position, end, 4096)?;
     if let RecordParseResult::Incomplete { needed } = record::parse_at(&bytes, position, BodyCrc::Check) {
@@ -320,7 +326,7 @@ fn is_valid_at(log: &CommitLog, position: PhysicalOffset, end: PhysicalOffset) -
     })
 }
 
-/// At most `len` bytes of one file; fewer where it or the log ends.
+/// Reads up to `len` bytes, stopping at the end of the file or of the log.
 pub(crate) fn read(log: &CommitLog, position: PhysicalOffset, end: PhysicalOffset, len: usize) -> Result<Bytes, Error> {
     match log.read_up_to(position, end, len, ReadMode::Blocking) {
         Ok(bytes) => Ok(bytes.unwrap_or_default()),

@@ -1,4 +1,4 @@
-//! Carries the plan out.
+//! Execution of the recovery plan: loads queues and index, replays the commit log and erases everything after its end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,24 +33,24 @@ const WINDOW_BYTES: usize = 4 << 20;
 pub(in crate::store) struct RecoveredStore {
     pub(in crate::store) shared: Arc<Shared>,
     pub(in crate::store) end: PhysicalOffset,
-    /// The queues hold everything below.
+    /// All records below this position are in the consume queues.
     pub(in crate::store) dispatched: PhysicalOffset,
-    /// What the group of this log has committed at least.
+    /// Lower bound of the position that the DLedger group has committed; `None` for a log without a group.
     pub(in crate::store) committed: Option<PhysicalOffset>,
     pub(in crate::store) newest_time: Millis,
     pub(in crate::store) checkpoint: Checkpoint,
-    /// Files that were written and not synced.
+    /// Consume queue files that were written but not yet fsynced.
     pub(in crate::store) unsynced_files: Vec<QueueFile>,
     pub(in crate::store) unsynced_index: Vec<u64>,
-    /// Where the first message stood that was lost because the log is damaged.
+    /// Position of the first message that this recovery lost to corruption.
     pub(in crate::store) first_lost: Option<PhysicalOffset>,
-    /// This copy lacks messages of the log, because it was damaged now or before.
+    /// Whether this replica lacks messages because of corruption found now or earlier.
     pub(in crate::store) has_lost_messages: bool,
-    /// The machine went down with the last life of the store.
+    /// Whether the previous run ended with a machine crash or power loss.
     pub(in crate::store) has_lost_power: bool,
 }
 
-/// Recovery while it runs.
+/// State of a running recovery.
 pub(super) struct Recovery<'a> {
     pub(super) shared: Arc<Shared>,
     pub(super) disk: &'a dyn Disk,
@@ -58,31 +58,32 @@ pub(super) struct Recovery<'a> {
     progress: &'a Progress,
     now: Millis,
     checkpoint: Checkpoint,
-    /// Queues that may have units on disk behind their end.
+    /// Queues whose files may hold stale entries beyond the queue's max offset.
     shortened: Vec<Arc<Queue>>,
     unsynced_files: Vec<QueueFile>,
     unsynced_index: Vec<u64>,
-    /// For each full log file that was read, by its start: where its data ends. The rest of the file is a hole.
+    /// Maps the start of each full log file that was read to the end of its data. The rest of the file is a hole.
     data_ends: BTreeMap<i64, PhysicalOffset>,
-    /// Units in memory.
+    /// Number of consume queue entries buffered in memory.
     tail_units: usize,
-    /// The disk has no room for queues and index: what belongs there stays in memory, so that the store opens and is read.
+    /// Set when the disk is full. Queue entries and index keys then stay in memory, so that the store can still open
+    /// and serve reads.
     is_out_of_space: bool,
-    /// What the group of this log has committed, as far as it is known.
+    /// The position that the DLedger group is known to have committed; `None` for a log without a group.
     pub(super) committed: Option<PhysicalOffset>,
-    /// The queues hold everything below.
+    /// All records below this position are in the consume queues.
     dispatched: PhysicalOffset,
-    /// The first record that was lost.
+    /// Position of the first record lost to corruption.
     pub(super) first_lost: Option<PhysicalOffset>,
-    /// Numbers that were looked at twice.
+    /// Number of out-of-sequence queue offsets checked so far.
     pub(super) suspect_offsets: usize,
 }
 
-/// How reading the log ended.
+/// The reason why the log scan stopped.
 enum ScanEnd {
-    /// At its end.
+    /// The scan reached the end of the log.
     LogEnd { position: PhysicalOffset, newest_time: Option<Millis> },
-    /// A queue misses messages that are before the start.
+    /// A queue lacks messages that precede the start of the scan.
     Gap(QueueGap),
 }
 
@@ -136,7 +137,8 @@ pub(super) fn execute(
 }
 
 impl Recovery<'_> {
-    /// No log, and none is missed: what points into it goes, as in Java, and does not come back.
+    /// Starts with an empty commit log, once it is clear that no log is expected. As in Java, all data that points into
+    /// the log is deleted, and the deletion is durable.
     fn start_empty(&mut self) -> Result<(PhysicalOffset, Millis), Error> {
         for dir in [self.shared.options.store.consume_queue(), self.shared.options.store.index_dir()] {
             let entries = self.disk.list(&dir).map_err(Error::io("list", &dir))?;
@@ -159,7 +161,8 @@ impl Recovery<'_> {
     fn run(&mut self, planned: Plan) -> Result<(PhysicalOffset, Millis), Error> {
         let (mut plan, mut rebuilding) = (planned, planned.start.0 == self.disk_state.log_start);
         if rebuilding && self.checkpoint.queues_position > plan.start {
-            // Somebody has deleted the queues. Until they are on disk again no crash must trust what is there of them.
+            // The consume queues were deleted. Lower the checkpoint so that recovery after a crash does not trust
+            // partly rebuilt queues.
             self.lower_checkpoint(plan.start)?;
         }
         loop {
@@ -171,7 +174,8 @@ impl Recovery<'_> {
             match stop {
                 Some(ScanEnd::LogEnd { position, newest_time }) => {
                     self.finish(plan.start, position)?;
-                    // Of a group's log the queues may hold less than the log: the checkpoint must not vouch for the rest.
+                    // In a DLedger group the queues may lag behind the log, so the next checkpoint must not use the
+                    // log's timestamp for them.
                     let checkpoint_time = match self.committed {
                         Some(_) => self.checkpoint.queues_time,
                         None => self.checkpoint.log_time,
@@ -187,13 +191,16 @@ impl Recovery<'_> {
                     });
                 }
                 Some(ScanEnd::Gap(gap)) => {
-                    tracing::error!(?gap, "consume queue misses messages, queues are built anew from the log");
+                    tracing::error!(
+                        ?gap,
+                        "a consume queue is missing messages; rebuilding the queues from the commit log"
+                    );
                 }
-                None => tracing::error!("consume queues are incomplete, they are built anew from the log"),
+                None => tracing::error!("consume queues are incomplete; rebuilding them from the commit log"),
             }
             plan = plan::rebuild(self.disk_state);
             rebuilding = true;
-            // A crash from here on must not trust the queues again.
+            // If the rebuild is interrupted, the next recovery must not trust the queues.
             self.lower_checkpoint(plan.start)?;
         }
     }
@@ -224,7 +231,8 @@ impl Recovery<'_> {
         let (mut position, mut newest_time, mut records) = (start, None, 0);
         let (mut window, mut next_offsets) = (bytes::Bytes::new(), ExpectedOffsets::new());
         self.progress.begin_scan(files_end - start);
-        // What a group has not committed stays out of the queues, but not what they have lost.
+        // Records that the DLedger group has not committed are not dispatched. Entries that the queues have lost are
+        // still restored.
         let dispatch_until = self.committed.map_or(files_end, |committed| committed.max(start));
         self.dispatched = start;
         while position < files_end {
@@ -252,7 +260,7 @@ impl Recovery<'_> {
                                 continue;
                             }
                             OffsetCheck::Valid if fill_gaps || gap.found.0 < gap.expected => {
-                                // What there is counts, as for a copy.
+                                // Accept the offset stored in the record, as a slave does.
                                 if let Err(gap) = self.dispatch(&record, OffsetSource::Replicated)? {
                                     return Ok(ScanEnd::Gap(gap));
                                 }
@@ -298,7 +306,7 @@ impl Recovery<'_> {
         Ok(ScanEnd::LogEnd { position, newest_time })
     }
 
-    /// The next bytes; none when the file has fewer than needed.
+    /// Reads the next window of the log. Returns `None` if the file has fewer than `needed` bytes left.
     fn read_window(&self, position: PhysicalOffset, needed: usize) -> Result<Option<bytes::Bytes>, Error> {
         let files_end = PhysicalOffset(self.disk_state.files_end);
         let read = self.shared.log.read_up_to(position, files_end, needed.max(WINDOW_BYTES), ReadMode::Blocking);
@@ -338,13 +346,14 @@ impl Recovery<'_> {
         if self.tail_units >= TAIL_UNITS_MAX {
             self.write_tails(Some(TailSelection::All))?;
         } else if self.shared.index.pending_count() >= index::PENDING_KEYS_MAX {
-            // A file of the index has room for many times the keys, while forty thousand queues would get a unit or two each.
+            // Write only the index. One index file takes all these keys, whereas forty thousand queues would each need
+            // a write for one or two entries.
             self.write_tails(None)?;
         }
         Ok(Ok(()))
     }
 
-    /// Brings memory into the files.
+    /// Writes the pending index keys and the buffered entries of the selected queues to their files.
     fn write_tails(&mut self, queues: Option<TailSelection>) -> Result<(), Error> {
         let tails = WriteTails { queues, index_name: Some(index_file_name(self.now)), checkpoint_work: None };
         let written = tails.run(&self.shared, self.disk);
@@ -355,7 +364,7 @@ impl Recovery<'_> {
         }
         match written.failure {
             Some(error) if error.is_disk_full() => {
-                tracing::warn!(%error, "queues and index stay in memory until the disk has room");
+                tracing::warn!(%error, "the disk is full; consume queue entries and index keys stay in memory until space is freed");
                 self.is_out_of_space = true;
             }
             Some(error) => return Err(error),
@@ -365,20 +374,20 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Makes the found end the end of everything.
+    /// Truncates the log and the consume queues to `end`, the end of the log that the scan found.
     fn finish(&mut self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
         self.progress.enter(Phase::Finishing);
         self.erase_after(end)?;
         if self.disk_state.crashed {
-            // A process crash leaves bytes in the page cache that nobody has synced. Not those that our own checkpoint vouches for: their
-            // files keep their dates, by which retention goes.
+            // A process crash leaves unsynced bytes in the page cache. Bytes covered by an mqcontainer checkpoint are
+            // already durable and are skipped, so that their files keep the modification times that retention uses.
             let synced =
                 self.disk_state.checkpoint.extension.map(|_| self.disk_state.checkpoint.queues_position.min(end));
             let unsynced_from = synced.map_or(start, |synced| synced.max(start));
             match self.rewrite_range(unsynced_from, end) {
                 // A copy-on-write file system needs free space even to overwrite.
                 Err(error) if error.is_disk_full() => {
-                    tracing::warn!(%error, "the end of the log is synced without being written again")
+                    tracing::warn!(%error, "the disk is full; fsyncing the end of the commit log without rewriting it first")
                 }
                 written => written?,
             }
@@ -397,9 +406,10 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Writes the log's bytes over themselves. After a failed sync the kernel takes pages for clean that never reached the disk; a
-    /// broker that ended for that reason starts anew on the same machine, finds them in the page cache, and no sync brings
-    /// them to the disk unless they are written once more. Holes are skipped, since filling them would need free space.
+    /// Rewrites a range of the log in place. After a failed fsync, the kernel marks pages as clean even though they
+    /// never reached the disk. A broker that exits for that reason and restarts on the same machine reads them from the
+    /// page cache, and no fsync persists them unless they are written again. Holes are skipped, since filling them
+    /// would need free space.
     fn rewrite_range(&self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
         let log = &self.shared.log;
         let mut position = start;
@@ -422,7 +432,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Erases what follows the end of the log: first the checkpoint, then the rest of the file, then later files, newest first.
+    /// Erases everything after the end of the log. It first lowers the checkpoint, then zeroes the rest of the file,
+    /// then deletes later files, newest first.
     fn erase_after(&mut self, end: PhysicalOffset) -> Result<(), Error> {
         if self.checkpoint.queues_position > end {
             self.lower_checkpoint(end)?;
@@ -445,7 +456,7 @@ impl Recovery<'_> {
             let mut newest = self.disk_state.files_end - log.segment_bytes();
             while newest >= file_end {
                 let path = log.path_of(newest);
-                tracing::info!(path = %path.display(), "log file behind the end of the log deleted");
+                tracing::info!(path = %path.display(), "deleting a commit log file that lies after the end of the log");
                 log.remove(newest)?;
                 newest -= log.segment_bytes();
             }
@@ -453,7 +464,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Whether something stands behind the end of the log: it could be taken for a record one day.
+    /// Returns whether non-zero bytes follow the end of the log. They could later be mistaken for a record.
     fn has_data_after(&self, end: PhysicalOffset) -> bool {
         let files_end = PhysicalOffset(self.disk_state.files_end);
         match self.shared.log.read_up_to(end, files_end, 8, ReadMode::Blocking) {
@@ -462,15 +473,17 @@ impl Recovery<'_> {
         }
     }
 
-    /// Queues and log are trusted only below a position from now on. What a group has committed stays there: that it is not all here is known
-    /// by nothing else until the member has saved that it is in doubt, and this start may fail before.
+    /// Lowers the checkpoint so that queues and log are trusted only below `position`. The committed position of a
+    /// DLedger group is kept. It is the only evidence of missing entries until the member has persisted its suspected
+    /// log loss, and this start may fail before then.
     fn lower_checkpoint(&mut self, position: PhysicalOffset) -> Result<(), Error> {
         let old = self.checkpoint;
         self.checkpoint = old.lowered_to(position);
         if self.committed.is_some() {
             self.checkpoint.confirmed = old.confirmed;
         }
-        // What a start that failed has written may never have reached the disk.
+        // After a crash, save even an unchanged checkpoint, because a failed start may have written it without making
+        // it durable.
         if self.checkpoint == old && !self.disk_state.crashed {
             return Ok(());
         }
@@ -478,8 +491,9 @@ impl Recovery<'_> {
     }
 }
 
-/// Deletes the queues of topics that were deleted when the log was written up to `start` or further. What they have got since, when they were
-/// made again, is read from the log. After a crash shortly after a deletion, such queues may still exist, whole or in part.
+/// Deletes the queues of topics that were deleted at log position `start` or later. After a crash shortly after a
+/// deletion, such queues may still exist, whole or in part. If a topic was recreated, the log replay restores its newer
+/// messages.
 fn forget_deleted_topics(
     shared: &Shared,
     disk: &dyn Disk,

@@ -1,8 +1,8 @@
-//! Loading the index (Java: `IndexService.load`).
+//! Loading and truncation of the key index (Java: `IndexService.load`).
 //!
-//! Java deletes every file that is newer than the last full one after a crash, and with it the keys of messages that recovery
-//! does not read again. Here the newest file is cut back to what is known to be durable: its items are in the order of the
-//! log, and the slots follow from the items.
+//! After a crash, Java deletes every file newer than the last full one, and so loses the keys of messages that recovery
+//! does not replay. Here the newest file is truncated to the part known to be durable. This works because its items are
+//! in log order and the slots can be rebuilt from the items.
 
 use std::path::Path;
 
@@ -17,8 +17,8 @@ const ITEMS_PER_READ: i32 = 64 * 1024;
 /// The smallest unit in which a file system allocates space.
 const SECTOR_BYTES: usize = 512;
 
-/// Loads the files. After a crash, keys of records at or behind `durable` are dropped: they are read from the log again.
-/// Returns the files that were changed.
+/// Loads the index files and returns the names of those it changed. After a crash, keys of records at or after
+/// `durable` are dropped, because the log replay adds them again.
 pub(super) fn load_index(
     index: &Index,
     disk: &dyn Disk,
@@ -30,13 +30,14 @@ pub(super) fn load_index(
     let is_name = |name: &str| name.len() == 17 && name.bytes().all(|byte| byte.is_ascii_digit());
     let mut files: Vec<IndexFile> = Vec::new();
     let mut changed = Vec::new();
-    // From the newest to the oldest: one that holds durable keys was begun after all older ones were complete and durable.
+    // Go from newest to oldest. Once a file holds durable keys, all older files are known to be complete and durable.
     for entry in entries.iter().rev().filter(|entry| !entry.is_dir && is_name(&entry.name)) {
         let path = dir.join(&entry.name);
         let name = entry.name.parse().unwrap_or(0);
         if entry.len != index.file_bytes() {
-            // Made with other sizes, or never finished: an index may be lost, a wrong one must not be read.
-            tracing::warn!(path = %path.display(), bytes = entry.len, expected = index.file_bytes(), "index file deleted");
+            // The file was created with other size settings or never finished. Losing index data is acceptable, but
+            // misreading it is not.
+            tracing::warn!(path = %path.display(), bytes = entry.len, expected = index.file_bytes(), "deleting an index file of the wrong size; its keys can no longer be queried");
             remove(index, disk, name, &path)?;
             continue;
         }
@@ -45,7 +46,7 @@ pub(super) fn load_index(
         file.read_exact_at(0, &mut bytes).map_err(Error::io("read", &path))?;
         let mut header = Header::from_bytes(&bytes);
         if crashed && files.is_empty() {
-            header = truncate_file(index, file.as_ref(), header, durable).map_err(Error::io("cut back", &path))?;
+            header = truncate_file(index, file.as_ref(), header, durable).map_err(Error::io("truncate", &path))?;
             changed.push(name);
         }
         if header.count <= 1 {
@@ -60,8 +61,8 @@ pub(super) fn load_index(
     Ok(changed)
 }
 
-/// Cuts the files of a running store back: keys of records at or behind `end` go. Returns the files that were changed and
-/// those that were deleted.
+/// Truncates the index of a running store by removing the keys of records at or after `end`. Returns the names of the
+/// changed files and of the deleted files.
 pub(in crate::store) fn truncate_index(
     index: &Index,
     disk: &dyn Disk,
@@ -72,7 +73,7 @@ pub(in crate::store) fn truncate_index(
     while let Some(last) = files.pop_if(|last| last.header.end_physical >= end.0) {
         let path = index.path_of(last.name);
         let file = index.open(last.name, false)?;
-        let header = truncate_file(index, file.as_ref(), last.header, end).map_err(Error::io("cut back", &path))?;
+        let header = truncate_file(index, file.as_ref(), last.header, end).map_err(Error::io("truncate", &path))?;
         if header.count > 1 {
             changed.push(last.name);
             files.push(IndexFile { header, ..last });
@@ -94,7 +95,7 @@ fn remove(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), 
     Ok(())
 }
 
-/// Keeps the items of records before `durable` and builds the slots anew.
+/// Keeps the items of records before `durable` and rebuilds the slots.
 fn truncate_file(index: &Index, file: &dyn File, old: Header, durable: PhysicalOffset) -> std::io::Result<Header> {
     let mut newest_of_slot = vec![0i32; index.slots() as usize];
     let mut header = Header { used_slots: 0, count: 1, ..old };
@@ -115,7 +116,7 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable: PhysicalO
             header.count += 1;
             last = item.physical;
             header.end_physical = item.physical;
-            // The item keeps whole seconds; its message may be up to one younger.
+            // An item stores whole seconds, so its message may be up to 999 ms newer.
             header.end_time = old.end_time.min(header.begin_time + i64::from(item.seconds) * 1000 + 999);
         }
     }
@@ -124,16 +125,16 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable: PhysicalO
         let header_and_slots: Vec<u8> = [0; Header::BYTES].into_iter().chain(slots).collect();
         write_slots(file, &header_and_slots)?;
         file.write_all_at(0, &header.to_bytes())?;
-        // Items of an earlier life would be taken for good ones once the log has grown past what they point to. The next settle
-        // makes this durable before the checkpoint moves.
+        // Zero the stale items, which would look valid once the log has grown past their positions. The index is
+        // fsynced before the checkpoint next advances.
         let rest = index.item_offset(header.count);
         file.zero(rest, index.file_bytes() - rest)?;
     }
     Ok(header)
 }
 
-/// Writes the slots, which follow the header in `head`. Sectors that are zero and stay zero are skipped: they may be
-/// holes, and the broker has to start on a full disk.
+/// Writes the slot part of `header_and_slots`. Sectors that are zero and stay zero are skipped: they may be holes, and
+/// the broker has to start on a full disk.
 fn write_slots(file: &dyn File, header_and_slots: &[u8]) -> std::io::Result<()> {
     const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
     let mut old = vec![0; header_and_slots.len()];

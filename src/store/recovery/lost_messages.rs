@@ -1,7 +1,7 @@
-//! Messages that this copy of the log has lost to damage, though it had acknowledged them (`<storePathRootDir>/lostMessages`).
+//! List of acknowledged messages that this replica has lost to corruption (`<storePathRootDir>/lostMessages`).
 //!
-//! One position in the log a line, written before the damage is mended: afterwards nobody could tell. Other copies may have them, so a member of a
-//! DLedger group with such a file leads only while no other one can.
+//! Each line holds one log position. It is written before the repair, which removes the evidence of the loss. Other
+//! replicas may still have the messages, so a DLedger member with such a file leads only while no other member can.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,10 +11,10 @@ use crate::env::Disk;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::error::Error;
 
-/// Of a disk that loses more than this, the rest needs no list.
+/// Maximum number of positions in the file. Further losses are not listed.
 const POSITIONS_MAX: usize = 1_000;
 
-/// Notes a message, durably.
+/// Durably adds the position of a lost message to the file.
 pub(crate) fn record_loss(disk: &dyn Disk, path: &Path, position: PhysicalOffset) -> Result<(), Error> {
     let mut positions = read(disk, path)?;
     if positions.len() >= POSITIONS_MAX || !positions.insert(position) {
@@ -28,12 +28,12 @@ pub(crate) fn record_loss(disk: &dyn Disk, path: &Path, position: PhysicalOffset
     disk.replace(path, text.as_bytes(), None).map_err(Error::io("write", path))
 }
 
-/// Whether one of them would still be in a log that begins at `first`.
+/// Returns whether a lost message lies at or after `log_start`.
 pub(super) fn has_loss_from(disk: &dyn Disk, path: &Path, log_start: PhysicalOffset) -> Result<bool, Error> {
     Ok(read(disk, path)?.range(log_start..).next().is_some())
 }
 
-/// The log begins anew, with what others have.
+/// Deletes the list. Called when the log starts over empty.
 pub(crate) fn remove_file(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     if disk.exists(path) { disk.remove(path).map_err(Error::io("delete", path)) } else { Ok(()) }
 }

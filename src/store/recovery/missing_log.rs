@@ -1,7 +1,9 @@
-//! A log that is not there although something was made of it: its disk is not mounted, or its path is wrong.
+//! Detection of a missing commit log: queues or a checkpoint exist, but the log's disk is not mounted or its path is
+//! wrong.
 //!
-//! Who began an empty one would number the queues from 0, and whatever it stored would be hidden when the disk is back. For a copy it is no
-//! better: the old log would then be taken for the new one, since the root says who wrote which part.
+//! A broker that started with an empty log would restart the queue offsets at 0, and its new messages would be hidden
+//! once the disk is mounted again. A slave is affected too: the store root records which master wrote which part of the
+//! log, so the old log would be mistaken for the new one.
 
 use std::path::Path;
 
@@ -11,7 +13,8 @@ use crate::config::StoreOptions;
 use crate::env::{DirEntry, Disk};
 use crate::store::files::layout;
 
-/// Whether a store has the log that its queues and its checkpoint were made of; one that never had any has it. Changes nothing.
+/// Checks that the commit log exists if the consume queues or the checkpoint refer to messages. A store that never held
+/// a message passes. Nothing is modified.
 ///
 /// # Errors
 /// [`Error::MissingCommitLog`], or a file cannot be read.
@@ -30,13 +33,16 @@ pub fn check_log(disk: &dyn Disk, store: &StoreOptions) -> Result<(), Error> {
     })
 }
 
-/// Whether the checkpoint knows of messages. A copy that was to begin late and never got a byte has a position and none.
+/// Returns whether the checkpoint indicates stored messages. A replica that was set to start at a non-zero position but
+/// never received data has a position and no messages.
 fn checkpoint_has_messages(disk: &dyn Disk, store: &StoreOptions) -> Result<bool, Error> {
     let checkpoint = Checkpoint::load(disk, &store.checkpoint())?;
-    Ok(checkpoint.queues_position.0 > 0 && checkpoint.extension.is_none_or(|ours| ours.message_count != Some(0)))
+    Ok(checkpoint.queues_position.0 > 0
+        && checkpoint.extension.is_none_or(|extension| extension.message_count != Some(0)))
 }
 
-/// Whether anything stands in a file of a queue: those of a log that was cut back to its beginning are there, and empty.
+/// Returns whether any consume queue file has an entry. After the log was truncated to its start, the files still exist
+/// but hold only zeros.
 fn has_units(disk: &dyn Disk, queues: &Path) -> Result<bool, Error> {
     for topic in subdirectories(disk, queues)? {
         for queue in subdirectories(disk, &queues.join(&topic.name))? {
@@ -52,7 +58,6 @@ fn has_units(disk: &dyn Disk, queues: &Path) -> Result<bool, Error> {
     Ok(false)
 }
 
-/// The folders in one.
 fn subdirectories(disk: &dyn Disk, dir: &Path) -> Result<impl Iterator<Item = DirEntry>, Error> {
     Ok(disk.list(dir).map_err(Error::io("list", dir))?.into_iter().filter(|entry| entry.is_dir))
 }

@@ -1,13 +1,17 @@
-//! From files to a running store (Java: `DefaultMessageStore.load`, `CommitLog.recoverNormally`, `recoverAbnormally`).
+//! Store startup and crash recovery (Java: `DefaultMessageStore.load`, `CommitLog.recoverNormally`,
+//! `recoverAbnormally`).
 //!
 //! ```text
-//! scan: files, checkpoint --> plan: where to read the log from --> execute: queues loaded below that point,
-//!                                    ^                              log read and dispatched again from there
-//!                                    +------- queues incomplete ----+--> damage mended (repair), end found, what follows it erased
+//! scan: files, checkpoint --> plan: replay start position --> execute: load queues below that position,
+//!                                    ^                           replay and dispatch the log from there
+//!                                    +---- queues incomplete ----+--> repair corruption, find the end, erase the rest
 //! ```
 //!
-//! Invariants: below the start of the plan all queues are whole; what lies behind the end of the log is erased, durably,
-//! before anything is appended, so that no later crash can bring it back; the checkpoint is lowered before bytes go.
+//! Invariants:
+//! - All queues are complete below the start of the plan.
+//! - Data after the end of the log is durably erased before anything is appended, so that no later crash can bring it
+//!   back.
+//! - The checkpoint is lowered before any data is removed.
 
 pub(super) mod checkpoint;
 pub(super) mod corruption;
@@ -37,7 +41,7 @@ use super::store::Store;
 use crate::env::{Disk, LockGuard};
 use crate::protocol::ids::Now;
 
-/// How far opening is; read by others meanwhile.
+/// Progress of opening a store. Other threads can read it while recovery runs.
 #[derive(Debug, Default)]
 pub struct Progress {
     phase: AtomicU8,
@@ -46,23 +50,23 @@ pub struct Progress {
     records: AtomicU64,
 }
 
-/// What opening is doing.
+/// The current phase of opening a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Not begun.
+    /// Opening has not started.
     Waiting,
-    /// Looking at files, loading queues and index.
+    /// Inspecting files and loading the consume queues and the index.
     Loading,
     /// Reading the log.
     Scanning,
     /// Erasing what follows the log's end, writing queues, syncing.
     Finishing,
-    /// Open.
+    /// The store is open.
     Done,
 }
 
 impl Progress {
-    /// What is being done.
+    /// Returns the current phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         match self.phase.load(Ordering::Relaxed) {
@@ -74,13 +78,13 @@ impl Progress {
         }
     }
 
-    /// Bytes of the log read, of those to read at most.
+    /// Returns the number of log bytes scanned so far and the maximum number to scan.
     #[must_use]
     pub fn bytes(&self) -> (u64, u64) {
         (self.bytes_done.load(Ordering::Relaxed), self.bytes_total.load(Ordering::Relaxed))
     }
 
-    /// Records found.
+    /// Returns the number of records scanned so far.
     #[must_use]
     pub fn records(&self) -> u64 {
         self.records.load(Ordering::Relaxed)
@@ -104,12 +108,14 @@ impl Progress {
 }
 
 impl Store {
-    /// Opens a store: locks its directory, looks whose it is, loads it, recovers what a crash left. Blocks, for long after a crash.
+    /// Opens a store: locks its directory, checks which broker owns it, loads it and recovers from a crash if needed.
+    /// The call blocks, possibly for a long time after a crash.
     ///
     /// # Errors
-    /// The directory is locked or another broker's, a file has a wrong length or is missing, or a call of the file system failed.
+    /// The directory is locked or belongs to another broker, a file has a wrong length or is missing, or a file system
+    /// call failed.
     pub fn open(options: Options, disk: Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
-        // A start that has failed can always be repeated.
+        // Retrying is safe, because a failed start can always be repeated.
         reserve::retry_with_reserve(disk.as_ref(), &options.store.reserve(), || {
             Store::try_open(&options, &disk, now, progress)
         })
@@ -119,7 +125,7 @@ impl Store {
         progress.enter(Phase::Loading);
         let store = &options.store;
         if let Some(quarantine_dir) = quarantine_and_resync(store, disk.as_ref(), now.wall)? {
-            tracing::warn!(folder = %quarantine_dir.display(), "gives way to another copy: all it had is set aside, and it begins empty");
+            tracing::warn!(dir = %quarantine_dir.display(), "resync requested: the store's data was moved to a quarantine directory, and the store starts empty");
         } else if !options.is_resyncing {
             check_log(disk.as_ref(), store)?;
         }
@@ -131,7 +137,7 @@ impl Store {
         if let Some((owner, new_copy_id)) = &options.owner {
             claim(disk.as_ref(), store, owner, *new_copy_id)?;
         }
-        let device = disk.device(&store.commit_log).map_err(Error::io("look at", &store.commit_log))?;
+        let device = disk.device(&store.commit_log).map_err(Error::io("inspect", &store.commit_log))?;
         let disk_state = scan::scan(options, disk)?;
         let write_abort = || {
             reserve::retry_with_reserve(disk.as_ref(), &store.reserve(), || write_abort_file(options, disk.as_ref()))
@@ -140,10 +146,11 @@ impl Store {
             write_abort()?;
         }
         let recovered = execute::execute(options.clone(), disk, &disk_state, progress, now.wall)?;
-        // The mark that was left behind says whether the power went with it: a start that fails before this must not make the next one forget that.
+        // The old abort file is the evidence of a power loss. Replace it only now, so that a start that fails earlier
+        // leaves the evidence for the next one.
         if disk_state.crashed {
             match write_abort() {
-                // The old one is as good.
+                // The old abort file still marks the store as running.
                 Err(error) if error.is_disk_full() => {}
                 result => result?,
             }
@@ -152,7 +159,8 @@ impl Store {
         let mut opened = Store::new(recovered, device, lock, now.steady);
         Tombstones::load(&opened.view())?;
         progress.enter(Phase::Done);
-        // All that came due while the broker was down would otherwise be written before the first survey has ended.
+        // Apply the disk limits now. Otherwise all scheduled messages that came due during the downtime would be
+        // written before the first disk usage check finishes.
         if let Ok(space) = disk.space(&store.commit_log) {
             opened.set_byte_limits(opened.log_disk(space, opened.written()).limits(PendingWork::Waits));
         }
@@ -160,14 +168,15 @@ impl Store {
     }
 }
 
-/// What keeps every other broker out.
+/// The file locks that keep other brokers from opening the store.
 struct Locks {
     _locks: Vec<Box<dyn LockGuard>>,
 }
 
 impl LockGuard for Locks {}
 
-/// The root by Java's lock, and each folder in it that may be a link or a mount, since two roots may share one.
+/// Locks the root with Java's lock file. Also locks the commit log and consume queue directories, since two roots may
+/// share them through a link or a mount.
 fn lock(options: &Options, disk: &dyn Disk) -> Result<Box<dyn LockGuard>, Error> {
     const ROOT: &str = "storePathRootDir";
     let store = &options.store;
@@ -178,7 +187,8 @@ fn lock(options: &Options, disk: &dyn Disk) -> Result<Box<dyn LockGuard>, Error>
     Ok(Box::new(Locks { _locks: locks }))
 }
 
-/// Java's mark of a running broker: a file `abort` with the process id. Ours says in a second line since when the machine runs.
+/// Writes the `abort` file, which marks a running broker and holds the process id, as in Java. mqcontainer adds the
+/// machine's boot id on a second line.
 fn write_abort_file(options: &Options, disk: &dyn Disk) -> Result<(), Error> {
     let path = options.store.abort();
     let mut content = std::process::id().to_string();
@@ -188,8 +198,8 @@ fn write_abort_file(options: &Options, disk: &dyn Disk) -> Result<(), Error> {
     disk.replace(&path, content.as_bytes(), None).map_err(Error::io("write", &path))
 }
 
-/// Whether the machine went down with the broker that has left its mark. Nobody knows it of Java's, which counts like Java does:
-/// as if all that was written were there.
+/// Returns whether the machine has rebooted since the `abort` file was written. A Java broker's file has no boot id. In
+/// that case, as in Java, all written data is assumed to be present.
 fn has_lost_power(options: &Options, disk: &dyn Disk) -> Result<bool, Error> {
     let path = options.store.abort();
     if !disk.exists(&path) {

@@ -1,67 +1,67 @@
-//! Where to read the log from. Pure.
+//! Choice of the position from which recovery replays the commit log. This module does no I/O.
 
 use super::checkpoint::Checkpoint;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
-/// What the scan found.
+/// The state of the store's files, as found by `scan`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DiskState {
-    /// The file `abort` was there.
+    /// Whether the `abort` file exists, which means that the last shutdown was not graceful.
     pub(super) crashed: bool,
-    /// The machine went down with it: what was not synced may be lost in part.
+    /// Whether the machine went down too, so that unsynced data may be partly lost.
     pub(super) power_lost: bool,
-    /// All before it was durable then.
+    /// The log is known to have been durable below this position.
     pub(super) durable: PhysicalOffset,
     /// Start of the oldest log file.
     pub(super) log_start: i64,
-    /// End of the newest; equal to `first` when there is none.
+    /// End of the newest log file; equal to `log_start` if there is none.
     pub(super) files_end: i64,
-    /// Length of each.
+    /// Length of each log file.
     pub(super) segment_bytes: i64,
     pub(super) checkpoint: Checkpoint,
     pub(super) at_checkpoint: AtCheckpoint,
-    /// Start and store time of the first record of each log file; looked at only when the checkpoint has no usable position.
+    /// Start position and first store time of each log file. Collected only when the checkpoint has no usable position.
     pub(super) segment_times: Vec<(i64, Option<Millis>)>,
-    /// The newest position in any queue; looked at only after a clean stop that left no position in the checkpoint, as Java
-    /// 5.5 does when it ran for less than a minute.
+    /// The highest log position in any queue. Collected only after a graceful shutdown that left no position in the
+    /// checkpoint, as Java 5.5 does when it ran for less than a minute.
     pub(super) newest_unit: Option<PhysicalOffset>,
-    /// There is at least one folder of queues.
+    /// Whether the consume queue directory has at least one topic directory.
     pub(super) has_queues: bool,
 }
 
 impl DiskState {
-    /// Whether a position lies in the log files; their end counts.
+    /// Returns whether a position lies within the log files, including their end.
     pub(super) fn contains(&self, position: PhysicalOffset) -> bool {
         self.log_start <= position.0 && position.0 <= self.files_end
     }
 }
 
-/// What stands at the checkpoint's position.
+/// The kind of data found at the checkpoint's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AtCheckpoint {
     /// The position is 0, or not in the log.
     Outside,
-    /// A record, which says that it belongs there, or the blank at the end of a file.
+    /// A record that states this position as its own, or an end-of-file blank.
     Record,
     /// Anything else: zeros behind the log's end, or the middle of a record.
     Unknown,
 }
 
-/// Where to begin.
+/// The starting point of recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Plan {
-    /// The log is read from here, and units that point at or behind it are taken from there.
+    /// The log is replayed from here. Queue entries that point at or after this position are rebuilt from the log.
     pub(super) start: PhysicalOffset,
-    /// What all queues together must hold below `start`; a queue's folder may have been lost.
+    /// The total number of messages that the queues must hold below `start`. It reveals a lost queue directory.
     pub(super) expected_messages: Option<i64>,
-    /// There is no log: queues and index point nowhere and go.
+    /// Whether there is no commit log, in which case the queues and the index are deleted.
     pub(super) is_log_empty: bool,
 }
 
-/// Chooses the newest position below which all queues are known to be whole.
+/// Chooses the newest position below which all queues are known to be complete.
 ///
-/// Java goes back to the start of a file, because it has to find the first record there. A position that is known to be a
-/// record's start saves reading up to a gibibyte again.
+/// Java goes back to the start of a file to find a record boundary. Starting at a known boundary avoids rereading up to
+/// 1 GiB.
 pub(super) fn plan(disk_state: &DiskState) -> Plan {
     let position = disk_state.checkpoint.queues_position;
     let from = |start: i64| Plan { start: PhysicalOffset(start), expected_messages: None, is_log_empty: false };
@@ -72,9 +72,9 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
         return from(disk_state.log_start);
     }
     match (disk_state.at_checkpoint, disk_state.checkpoint.extension) {
-        // Our own mark says that the position is the start of a record or the end of the log.
-        (AtCheckpoint::Record | AtCheckpoint::Unknown, Some(ours)) => {
-            Plan { expected_messages: ours.message_count, ..from(position.0) }
+        // The checkpoint extension guarantees that the position is the start of a record or the end of the log.
+        (AtCheckpoint::Record | AtCheckpoint::Unknown, Some(extension)) => {
+            Plan { expected_messages: extension.message_count, ..from(position.0) }
         }
         (AtCheckpoint::Record, None) => from(position.0),
         (AtCheckpoint::Unknown, None) => from(segment_before(disk_state, position)),
@@ -85,18 +85,19 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
     }
 }
 
-/// Everything from the oldest file on.
+/// Returns a plan that replays the whole log.
 pub(super) fn rebuild(disk_state: &DiskState) -> Plan {
     Plan { start: PhysicalOffset(disk_state.log_start), expected_messages: None, is_log_empty: false }
 }
 
-/// The file that holds the byte before a position.
+/// Returns the start of the file that holds the byte before `position`.
 fn segment_before(disk_state: &DiskState, position: PhysicalOffset) -> i64 {
     let before = (position.0 - 1).max(disk_state.log_start);
     before - before.rem_euclid(disk_state.segment_bytes)
 }
 
-/// Java before 5.5 knows only times: the newest file that begins with a message whose queue entry is flushed.
+/// Returns the start of the newest file whose first message has a flushed queue entry. It goes by store time, because
+/// Java checkpoints before 5.5 hold no position.
 fn segment_by_time(disk_state: &DiskState) -> i64 {
     let flushed = disk_state.checkpoint.queues_time;
     let old_enough = |(_, time): &&(i64, Option<Millis>)| time.is_some_and(|time| time <= flushed);
@@ -112,9 +113,8 @@ mod tests {
     /// Three files of 100 bytes, the oldest of which starts at 100.
     fn disk_state(position: i64, messages: Option<i64>, at_checkpoint: AtCheckpoint) -> DiskState {
         let queues_position = PhysicalOffset(position);
-        let ours = messages.map(|messages| CheckpointExtension { message_count: Some(messages) });
-        let checkpoint =
-            Checkpoint { queues_position, extension: ours, queues_time: Millis(50), ..Checkpoint::default() };
+        let extension = messages.map(|messages| CheckpointExtension { message_count: Some(messages) });
+        let checkpoint = Checkpoint { queues_position, extension, queues_time: Millis(50), ..Checkpoint::default() };
         DiskState {
             crashed: true,
             power_lost: false,

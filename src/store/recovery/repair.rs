@@ -1,13 +1,14 @@
-//! Where recovery finds something that is no record: does the log end there, or is it damaged there?
+//! Handling of invalid data during recovery, which is either the end of the log or corruption to repair.
 //!
 //! ```text
-//!                         something whole behind it     nothing whole behind it
-//! before what is durable  mended, read on               mended if its length is known, else the end, and an error is said
-//! behind, after a kill    mended, read on               the end
-//! behind, after a loss of power, and a sector is missing: the end. Writes of one sync reach the disk in any order
+//! position                  valid data follows     nothing valid follows
+//! below the durable offset  repair and continue    repair if the length is known, else end of log (logs an error)
+//! above it, process crash   repair and continue    end of log
+//! above it, power loss      end of log if a sector is missing, since unsynced writes reach the disk in any order
 //! ```
 //!
-//! No CRC covers the number of a record in its queue. One that does not follow is believed when the next record of the queue goes on from it.
+//! No CRC covers the queue offset of a record. An out-of-sequence offset is accepted if the next record of the queue
+//! continues from it.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -25,29 +26,32 @@ use crate::store::consume_queue::queue::GAP_UNITS_MAX;
 use crate::store::dispatch::dispatcher::{self, QueueGap};
 use crate::store::files::layout;
 
-/// What a disk writes at once.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: i64 = 512;
 
-/// Numbers that get a second look, each of which may read much of the log. A log with more of them is as it is.
+/// Maximum number of out-of-sequence queue offsets to check, since each check may read much of the log. Further ones
+/// are accepted unchecked.
 const SUSPECT_OFFSETS_MAX: usize = 64;
-/// The next record of the queue is looked for in so many bytes.
+/// Number of log bytes to search for the next record of the same queue.
 const LOOK_AHEAD_BYTES: i64 = 16 << 20;
 
-/// What a number is that does not follow the last one of its queue.
+/// The result of checking an out-of-sequence queue offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OffsetCheck {
-    /// What the master or an earlier life of the broker has given: units are missing, or the topic was made anew.
+    /// The master or an earlier run of this broker assigned the offset. Queue entries are missing, or the topic was
+    /// recreated.
     Valid,
-    /// Damaged. The record is to be read again, it is another one now.
+    /// The record was corrupt and has been rewritten. The caller must read it again.
     Repaired,
 }
 
-/// The next number of each queue by records that are read and stay out of the queues, and whether it is sure: one number alone may be the damaged one.
+/// The next expected offset of each queue, tracked over records that are scanned but not dispatched. The flag says
+/// whether the offset is confirmed, since a single offset may itself be corrupt.
 pub(super) type ExpectedOffsets = BTreeMap<(String, QueueId), (i64, bool)>;
 
 impl Recovery<'_> {
-    /// Looks at the number of a record that its group is not known to have committed. Dispatch will believe it later, and a damaged one would
-    /// cost its queue all older messages.
+    /// Checks the queue offset of a record that the DLedger group is not known to have committed. Dispatch will trust
+    /// the offset later, and a corrupt one would make the queue drop all its older messages.
     pub(super) fn check_uncommitted_offset(
         &mut self,
         record: &RecordView<'_>,
@@ -62,7 +66,7 @@ impl Recovery<'_> {
             (range.max.0, range.min < range.max)
         });
         let (expected, is_confirmed) = *next;
-        // A topic that was made anew begins with 0.
+        // Offset 0 is usually legitimate, because a recreated topic starts there.
         let is_suspect = is_confirmed
             && found.0 != expected
             && (found.0 != 0 || expected.count_ones() == 1 && self.next_queue_offset(record)? == Some(expected + 1));
@@ -76,7 +80,8 @@ impl Recovery<'_> {
         Ok(OffsetCheck::Valid)
     }
 
-    /// A group's log that has lost no record has no gaps, but for a single message whose topic or queue is damaged.
+    /// Returns whether a flipped bit explains the gap. A DLedger log that has lost no record has no offset gaps, except
+    /// for a gap of one where a message's topic or queue id is corrupt.
     fn is_bit_flip(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let (differing, lost) = (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
         let is_possible = self.committed.is_some() && differing.count_ones() == 1 && differing != 1;
@@ -85,7 +90,8 @@ impl Recovery<'_> {
             && !self.has_filler(gap, position)?)
     }
 
-    /// Whether bytes without a name stand between the last message of a queue and a position. Who has copied them from another member has no note of it.
+    /// Returns whether a filler record lies between the queue's last message and `position`. A member that replicated
+    /// the filler from another member has no `lostMessages` entry for it.
     fn has_filler(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let queues = &self.shared.queues;
         let last = queues.get(&gap.topic, gap.queue).map(|queue| queues.last_position(&queue)).transpose()?.flatten();
@@ -98,7 +104,7 @@ impl Recovery<'_> {
         Ok(is_found)
     }
 
-    /// Looks twice at a record whose number does not follow.
+    /// Checks a record whose queue offset is out of sequence, and repairs it if it is corrupt.
     pub(super) fn check_offset(&mut self, record: &RecordView<'_>, gap: &QueueGap) -> Result<OffsetCheck, Error> {
         self.suspect_offsets += 1;
         if self.suspect_offsets > SUSPECT_OFFSETS_MAX {
@@ -111,7 +117,7 @@ impl Recovery<'_> {
             Some(next) if next == found + 1 => true,
             Some(next) if next == gap.expected || next == gap.expected + 1 => false,
             _ if self.is_bit_flip(gap, position)? => false,
-            // Nobody knows. Believing it must not cost the queue what it has.
+            // There is no evidence either way. Accept the offset only if the queue can keep its existing entries.
             _ => found > gap.expected && found - gap.expected <= GAP_UNITS_MAX,
         };
         if is_valid {
@@ -127,12 +133,13 @@ impl Recovery<'_> {
         self.write(position, &bytes)?;
         let path = self.shared.log.path_of(self.shared.log.base_of(position));
         let (topic, queue, expected) = (&gap.topic, gap.queue, gap.expected);
-        tracing::warn!(path = %path.display(), %position, topic, %queue, found, expected, "the number of a message in the log is damaged and was mended");
+        tracing::warn!(path = %path.display(), %position, topic, %queue, found, expected, "repaired a corrupt queue offset in the commit log");
         Ok(OffsetCheck::Repaired)
     }
 
-    /// Whether a message has lost its topic: no broker takes one under a name that cannot be that of a folder. No queue misses it when it was the
-    /// first, so it is noted here. The record is to be read again then, it is another one now.
+    /// Marks a record as lost if its topic is not a valid directory name. No broker accepts such a topic, so it must be
+    /// corrupt. The loss is recorded here because it leaves no offset gap if the message was the first of its queue.
+    /// Returns `true` if the record was rewritten and must be read again.
     pub(super) fn repair_invalid_topic(&mut self, record: &RecordView<'_>) -> Result<bool, Error> {
         let is_hidden = sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK;
         if is_hidden || layout::check_topic(record.topic).is_ok() {
@@ -144,11 +151,11 @@ impl Recovery<'_> {
         self.record_loss(position)?;
         self.write(position, &bytes)?;
         let path = self.shared.log.path_of(self.shared.log.base_of(position));
-        tracing::error!(path = %path.display(), %position, topic = ?record.topic, "the log is damaged here, one message has lost its topic");
+        tracing::error!(path = %path.display(), %position, topic = ?record.topic, "commit log corruption: one message has an invalid topic and is lost");
         Ok(true)
     }
 
-    /// The number of the next record of the same queue, if one comes soon.
+    /// Returns the queue offset of the next record of the same queue, if there is one within `LOOK_AHEAD_BYTES`.
     fn next_queue_offset(&self, record: &RecordView<'_>) -> Result<Option<i64>, Error> {
         let from = record.physical_offset + i64::try_from(record.bytes.len()).unwrap_or(0);
         let to = PhysicalOffset(self.disk_state.files_end).min(from + LOOK_AHEAD_BYTES);
@@ -163,14 +170,15 @@ impl Recovery<'_> {
         Ok(offset)
     }
 
-    /// Something that is no record stands at a position. Mends it when the log goes on behind it; `false` when the log ends there.
+    /// Handles invalid data at `position`. Repairs it and returns `true` if the log continues after it. Returns `false`
+    /// if the log ends there.
     pub(super) fn try_repair(&mut self, position: PhysicalOffset) -> Result<bool, Error> {
         let end = PhysicalOffset(self.disk_state.files_end);
         let next_valid = corruption::find_next_valid(&self.shared.log, position, end)?;
         if self.may_be_torn(position) && (next_valid.is_none() || self.has_zero_sector(position)?) {
             if let Some(next_valid) = next_valid {
                 let path = self.shared.log.path_of(self.shared.log.base_of(position));
-                tracing::warn!(path = %path.display(), %position, %next_valid, "the log ends here: the power failed before what follows was durable as a whole");
+                tracing::warn!(path = %path.display(), %position, %next_valid, "truncating the commit log here: power was lost before the following data was fully flushed");
             }
             return Ok(false);
         }
@@ -179,7 +187,7 @@ impl Recovery<'_> {
             let durable = self.disk_state.durable;
             if position < durable {
                 let path = self.shared.log.path_of(self.shared.log.base_of(position));
-                tracing::error!(path = %path.display(), %position, %durable, "the log ends here: nothing behind it is whole, although it was durable");
+                tracing::error!(path = %path.display(), %position, %durable, "truncating the commit log here: no valid record follows, so flushed data is lost");
             }
             return Ok(false);
         };
@@ -187,12 +195,12 @@ impl Recovery<'_> {
         Ok(true)
     }
 
-    /// Whether a part of what was written there may never have reached the disk.
+    /// Returns whether a power loss may have left the data at `position` partly written.
     pub(super) fn may_be_torn(&self, position: PhysicalOffset) -> bool {
         self.disk_state.power_lost && position >= self.disk_state.durable
     }
 
-    /// Whether a sector of the record that begins there is empty.
+    /// Returns whether the record at `position` has a sector of only zeros.
     fn has_zero_sector(&self, position: PhysicalOffset) -> Result<bool, Error> {
         let (log, end) = (&self.shared.log, PhysicalOffset(self.disk_state.files_end));
         let header = corruption::read(log, position, end, BLANK_SIZE)?;
@@ -204,7 +212,7 @@ impl Recovery<'_> {
         Ok(is_empty(first) || rest.chunks(SECTOR_BYTES as usize).any(is_empty))
     }
 
-    /// Where the record ends that begins there, when its parts agree on it.
+    /// Returns the end of the record at `position` if its length fields are consistent.
     fn framed_end(&self, position: PhysicalOffset) -> Result<Option<PhysicalOffset>, Error> {
         let (log, end) = (&self.shared.log, PhysicalOffset(self.disk_state.files_end));
         let mut bytes = corruption::read(log, position, end, BLANK_SIZE)?;
@@ -214,7 +222,7 @@ impl Recovery<'_> {
         Ok(corruption::framed_len(&bytes, position).map(|len| position + i64::try_from(len).unwrap_or(0)))
     }
 
-    /// The position that our checkpoint marks as the start of a record or the end of the log, in the same file.
+    /// Returns the checkpoint's position if it is a known record boundary after `position` in the same file.
     fn checkpoint_after(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let checkpoint = &self.disk_state.checkpoint;
         let checkpointed = checkpoint.queues_position;
@@ -223,7 +231,7 @@ impl Recovery<'_> {
         (checkpoint.extension.is_some() && is_after).then_some(checkpointed)
     }
 
-    /// Makes records of what stands before `next`, as far as one goes, durably.
+    /// Durably replaces the corrupt bytes from `position` with one valid record, which reaches at most to `next`.
     fn repair(&mut self, position: PhysicalOffset, next: PhysicalOffset) -> Result<(), Error> {
         let log = &self.shared.log;
         let file_end = log.file_end(position);
@@ -246,11 +254,11 @@ impl Recovery<'_> {
         let base = log.base_of(position);
         let path = log.path_of(base);
         let file = log.open(base)?;
-        file.write_all_at((position.0 - base).unsigned_abs(), bytes).map_err(Error::io("mend", &path))?;
+        file.write_all_at((position.0 - base).unsigned_abs(), bytes).map_err(Error::io("repair", &path))?;
         file.sync().map_err(Error::io("sync", &path))
     }
 
-    /// Noted before it is mended: afterwards nothing shows that a message is missing.
+    /// Records a lost message. Call this before the repair, which removes the evidence of the loss.
     fn record_loss(&mut self, position: PhysicalOffset) -> Result<(), Error> {
         self.first_lost = self.first_lost.or(Some(position));
         lost_messages::record_loss(self.disk, &self.shared.options.store.lost_messages(), position)
@@ -260,17 +268,17 @@ impl Recovery<'_> {
         let path = self.shared.log.path_of(self.shared.log.base_of(position));
         let path = path.display();
         if repaired.is_lossless {
-            tracing::warn!(%path, %position, "the log is damaged here and was mended, no message is lost");
+            tracing::warn!(%path, %position, "commit log corruption was repaired; no message is lost");
             return;
         }
         match record::parse_at(&repaired.bytes, position, BodyCrc::Trust) {
             RecordParseResult::Record(record) if !record.topic.is_empty() => {
                 let (topic, queue, offset) = (record.topic, record.queue_id, record.queue_offset);
-                tracing::error!(%path, %position, topic, %queue, %offset, "the log is damaged here, one message is lost");
+                tracing::error!(%path, %position, topic, %queue, %offset, "commit log corruption: one message is lost");
             }
             _ => {
                 let bytes = next - position;
-                tracing::error!(%path, %position, bytes, "the log is damaged here, what these bytes held is lost");
+                tracing::error!(%path, %position, bytes, "commit log corruption: the messages in these bytes are lost");
             }
         }
     }

@@ -1,4 +1,5 @@
-//! What is on disk. Changes nothing but this: an empty newest log file, left by a crash between making and sizing it, goes.
+//! Inspection of the store's files before recovery. Its only change is to delete an empty newest log file, which a
+//! crash between creating and sizing the file leaves behind.
 
 use std::sync::Arc;
 
@@ -51,7 +52,7 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
     Ok(disk_state)
 }
 
-/// Starts of the log files, which must be one unbroken row of files of the configured length.
+/// Returns the start positions of the log files. The files must be contiguous and have the configured length.
 fn segments(options: &Options, disk: &dyn Disk) -> Result<Vec<i64>, Error> {
     let dir = &options.store.commit_log;
     let mut entries = disk.list(dir).map_err(Error::io("list", dir))?;
@@ -81,19 +82,19 @@ fn segments(options: &Options, disk: &dyn Disk) -> Result<Vec<i64>, Error> {
     Ok(segments)
 }
 
-/// The newest position in any queue.
+/// Returns the highest log position in any consume queue.
 fn newest_unit(options: &Options, disk: &Arc<dyn Disk>, log_start: i64) -> Result<Option<PhysicalOffset>, Error> {
     let shared = Shared::new(options.clone(), Arc::clone(disk), log_start, log_start)?;
     shared.queues.load(disk.as_ref(), PhysicalOffset(i64::MAX), PhysicalOffset(log_start))?;
     shared.queues.newest_physical()
 }
 
-/// What stands where the checkpoint points to.
+/// Classifies the data at the checkpoint's position.
 fn at_checkpoint(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -> Result<AtCheckpoint, Error> {
     let header = read_header(options, disk, position)?;
     Ok(match record::parse_at(&header, position, BodyCrc::Trust) {
         RecordParseResult::Record(_) | RecordParseResult::Blank => AtCheckpoint::Record,
-        // The head alone is enough to see that the record knows its place.
+        // The header is enough to check that the record states this position as its own.
         RecordParseResult::Incomplete { .. } if header.get(28..36) == Some(&position.0.to_be_bytes()[..]) => {
             AtCheckpoint::Record
         }
@@ -101,7 +102,7 @@ fn at_checkpoint(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -
     })
 }
 
-/// The first bytes from a position on, within its file; fewer at the end of it.
+/// Reads up to `HEADER_BYTES` at `position`, stopping at the end of the file.
 fn read_header(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -> Result<Vec<u8>, Error> {
     let segment = options.segment_bytes();
     let file_offset = position.0.rem_euclid(segment);

@@ -1,5 +1,5 @@
-//! A follower's log: a byte copy of its master's, received in frames that may cut a record anywhere (Java:
-//! `CommitLog.appendData`).
+//! Appending to a replica's log. The log is a byte-for-byte copy of the master's, received in frames that may split a
+//! record anywhere (Java: `CommitLog.appendData`).
 //!
 //! ```text
 //!            written              received
@@ -7,12 +7,13 @@
 //!        on disk         in memory
 //! ```
 //!
-//! Only whole records are written. Recovery tells a torn record by sectors that were never written; that holds only while
-//! each write begins where a record begins. A part that was written before the rest of its sector could be taken for a whole
-//! record after a crash, and the copy would differ from its master from there on.
+//! Only whole records are written. Recovery detects a torn record by its unwritten sectors, which works only if each
+//! write starts at a record boundary. A partial record written before the rest of its sector could look complete after
+//! a crash, and the replica would diverge from its master.
 //!
-//! A frame that holds something else than the records of its position is refused before anything of it is written. When the master sends the same
-//! again, its log is damaged there: the copy then has a mended record in its place (`recovery/corruption.rs`) and goes on behind it.
+//! A frame that does not hold valid records for its position is rejected before any of it is written. If the master
+//! sends the same data again, its own log is corrupt there. The replica then writes a repaired record
+//! (`recovery/corruption.rs`) and continues after it.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -31,34 +32,35 @@ use crate::store::store::Store;
 pub(crate) struct ReplicatedChunk {
     pub(crate) start: PhysicalOffset,
     pub(crate) bytes: Bytes,
-    /// The log goes on in the next file.
+    /// Whether the log continues in the next file after this chunk.
     pub(crate) ends_file: bool,
-    /// One of its records lacks a sector.
+    /// Whether one of the chunk's records has a sector of only zeros.
     pub(crate) has_zero_sector: bool,
 }
 
-/// Frames become pieces.
+/// Reassembles replication frames into chunks of whole records.
 #[derive(Debug)]
 pub(crate) struct ReplicaStream {
     segment_bytes: i64,
     crc: BodyCrc,
-    /// End of the last piece.
+    /// End position of the last chunk returned.
     end: PhysicalOffset,
-    /// What was received behind it, but for the filler of a file: a part of a record or of a blank.
+    /// An incomplete record or blank received after `end`. End-of-file padding is not buffered.
     partial: BytesMut,
     received: PhysicalOffset,
-    /// A blank was received; the rest of its file has no meaning and is not kept. In a new file it is zeros on both sides.
+    /// Set after an end-of-file blank. The rest of the file is padding and is discarded. In a new file it is zeros on
+    /// both master and replica.
     in_padding: bool,
-    /// What was refused last, and why.
+    /// Position of and reason for the last rejection.
     last_rejection: Option<(PhysicalOffset, String)>,
-    /// The master's log is damaged from `end` on.
+    /// Set while the master's log is known to be corrupt from `end` on.
     corrupt_region: Option<CorruptRegion>,
-    /// One of the records that were looked at last lacks a sector.
+    /// Whether one of the most recently parsed records has a sector of only zeros.
     has_zero_sector: bool,
 }
 
 impl ReplicaStream {
-    /// A stream that goes on at the end of the log.
+    /// Creates a stream that continues at `end`, the end of the log.
     pub(crate) fn new(end: PhysicalOffset, segment_bytes: i64, crc: BodyCrc) -> ReplicaStream {
         let partial = BytesMut::new();
         let (last_rejection, gap) = (None, None);
@@ -79,13 +81,14 @@ impl ReplicaStream {
         self.received
     }
 
-    /// Forgets what is not whole, and goes on at `end`.
+    /// Discards any incomplete data and continues at `end`.
     pub(crate) fn restart(&mut self, end: PhysicalOffset) {
         let last_rejection = self.last_rejection.take();
         *self = ReplicaStream { last_rejection, ..ReplicaStream::new(end, self.segment_bytes, self.crc) };
     }
 
-    /// The next piece of the bytes that go on at [`ReplicaStream::received`]; none when all of them are taken.
+    /// Takes the next chunk from `bytes`, which must start at [`ReplicaStream::received`]. Returns `None` once all
+    /// bytes are consumed.
     pub(crate) fn next(&mut self, bytes: &mut Bytes) -> Result<Option<ReplicatedChunk>, AppendError> {
         if self.corrupt_region.is_none() {
             match self.next_complete(bytes) {
@@ -103,7 +106,7 @@ impl ReplicaStream {
         Ok(self.next_repaired(bytes))
     }
 
-    /// Gathers bytes until it is known how far the damage goes.
+    /// Buffers bytes until the end of the corruption is known, then returns the repaired chunk.
     fn next_repaired(&mut self, bytes: &mut Bytes) -> Option<ReplicatedChunk> {
         let (end, file_end) = (self.end, self.file_end());
         let taken = bytes.split_to(bytes.len().min(usize::try_from(file_end - self.received).unwrap_or(0)));
@@ -112,12 +115,12 @@ impl ReplicaStream {
         let repaired = self.corrupt_region.get_or_insert_default().repair(&self.partial, end, file_end)?;
         self.corrupt_region = None;
         let (position, is_lossless) = (end, repaired.is_lossless);
-        tracing::error!(%position, is_lossless, "the master's log is damaged here, the copy goes on behind it");
+        tracing::error!(%position, is_lossless, "the master's commit log is corrupt here; replication continues after the corrupt data");
         if repaired.ends_file {
             self.partial.clear();
             return Some(ReplicatedChunk { ends_file: true, ..self.take_chunk(repaired.bytes.into()) });
         }
-        // What follows is looked at as if it had just come.
+        // Put the bytes after the repaired record back into the input, to be parsed normally.
         let rest = self.partial.split_off(repaired.bytes.len());
         self.partial.clear();
         self.received = end + i64::try_from(repaired.bytes.len()).unwrap_or(0);
@@ -158,7 +161,7 @@ impl ReplicaStream {
                     self.partial = BytesMut::from(&record[..]);
                 }
                 return match complete? {
-                    0 => Err(self.corruption_error("its size says less than its parts")),
+                    0 => Err(self.corruption_error("its size field is smaller than its contents")),
                     _ => Ok(Some(self.take_chunk(record))),
                 };
             }
@@ -183,7 +186,8 @@ impl ReplicaStream {
         ReplicatedChunk { ends_file: true, ..self.take_chunk(bytes) }
     }
 
-    /// Bytes of the whole records at the start of `bytes`, which stand at the end of the log.
+    /// Returns the total length of the complete records at the start of `bytes`, which must begin at the end of the
+    /// log.
     fn complete_records_len(&mut self, bytes: &[u8]) -> Result<usize, AppendError> {
         let bytes = &bytes[..bytes.len().min(self.remaining_in_file())];
         let mut complete = 0;
@@ -194,7 +198,7 @@ impl ReplicaStream {
                     complete += record.bytes.len();
                     self.has_zero_sector |= record::has_zero_sector(&record);
                 }
-                // Reported when it is the first one: those before it are good.
+                // Report an invalid record only when it comes first, so that the valid records before it are written.
                 RecordParseResult::Invalid(reason) if complete == 0 => {
                     return Err(self.corruption_error(&reason.to_string()));
                 }
@@ -210,7 +214,7 @@ impl ReplicaStream {
         usize::try_from(self.file_end() - self.end).unwrap_or(0)
     }
 
-    /// Bytes that the part must have for the next step: those of a head, then those of the record.
+    /// Returns how many bytes `partial` needs for the next parsing step: first a header, then the whole record.
     fn bytes_needed(&mut self) -> Result<usize, AppendError> {
         let remaining_in_file = self.remaining_in_file();
         match RecordHeader::parse(&self.partial) {
@@ -232,8 +236,9 @@ impl ReplicaStream {
 }
 
 impl Store {
-    /// How far the master's bytes have been received: at or behind [`Store::written`] by less than a record, or by less than
-    /// the filler at the end of a file. Of these nothing survives the connection: a new one begins at [`Store::written`].
+    /// Returns the position up to which the master's bytes have been received. It exceeds [`Store::written`] by less
+    /// than one record, or by less than the padding at the end of a file. The unwritten bytes are discarded with the
+    /// connection, and a new connection starts at [`Store::written`].
     #[must_use]
     pub fn received(&self) -> PhysicalOffset {
         match &self.role {
@@ -242,16 +247,16 @@ impl Store {
         }
     }
 
-    /// Appends bytes of the master's log, which may begin and end within a record. They go to the page cache in the caller's
-    /// task as far as they are whole records; the rest waits in memory for its end. Returns [`Store::received`].
+    /// Appends bytes of the master's log, which may begin and end within a record. Complete records are written to the
+    /// page cache in the caller's task, and an incomplete one is buffered in memory. Returns [`Store::received`].
     ///
-    /// `at` is [`Store::received`], or [`Store::written`] to begin anew there. A log without a byte begins at the start of any
-    /// file that is not before its end, because a Java master sends a new slave only its newest file. The filler behind the
-    /// blank of a full file is received but not kept: it has no meaning.
+    /// `at` must be [`Store::received`], or [`Store::written`] to restart from there. An empty log may also begin at
+    /// the start of any file that is not before its end, because a Java master sends a new slave only its newest file.
+    /// The padding after an end-of-file blank is received but not stored.
     ///
     /// # Errors
-    /// Nothing, or only some of the whole records at the beginning of `bytes`, was written: go on at [`Store::written`].
-    /// After [`AppendError::Corrupt`] too; the store is as good as before.
+    /// On any error, at most some complete records at the beginning of `bytes` were written. Continue at
+    /// [`Store::written`]. The store remains usable even after [`AppendError::Corrupt`].
     pub fn append_raw(
         &mut self,
         at: PhysicalOffset,
@@ -286,7 +291,8 @@ impl Store {
                 Some(AppendError::Busy)
             }
             Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
-                // The leader's bytes bring the copies and deliveries that retention waits for.
+                // Accept the leader's data above the warning level, because it contains the copies and deliveries that
+                // retention is waiting for.
                 let is_admitted = self.written() < self.admission.byte_limits.pending_until;
                 self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
             }),
@@ -294,7 +300,7 @@ impl Store {
         }
     }
 
-    /// Checks where bytes are to go, and prepares the log for them.
+    /// Validates `at` as the next write position and prepares the log for it.
     fn seek_to(&mut self, at: PhysicalOffset) -> Result<(), AppendError> {
         let (written, received) = (self.written(), self.received());
         if at == received {
@@ -310,7 +316,7 @@ impl Store {
         Ok(())
     }
 
-    /// A log without a byte begins at the start of another file.
+    /// Moves the start of an empty log to `at`, which must be a file boundary.
     fn begin_at(&mut self, at: PhysicalOffset) -> Result<(), AppendError> {
         let segment_bytes = self.shared.log.segment_bytes();
         if at.0.rem_euclid(segment_bytes) != 0 {
@@ -355,7 +361,7 @@ mod tests {
     use crate::protocol::record::{NewRecord, blank, encode, patch};
 
     const SEGMENT: usize = 1024;
-    /// The log of the tests begins with its second file.
+    /// The test log starts at its second file.
     const START: PhysicalOffset = PhysicalOffset(SEGMENT as i64);
 
     fn record(position: usize, body: usize) -> Vec<u8> {
@@ -379,7 +385,8 @@ mod tests {
         bytes.to_vec()
     }
 
-    /// Two files and a record; `filler` stands behind the blanks, and the first file ends with just the blank.
+    /// Builds a log of two full files and one more record. The first file ends exactly with its blank, and the second
+    /// is filled with `padding` after its blank.
     fn log(padding: u8) -> Vec<u8> {
         let mut log = vec![0; SEGMENT];
         let push = |log: &mut Vec<u8>, body| log.extend(record(log.len(), body));
@@ -399,7 +406,8 @@ mod tests {
         ReplicaStream::new(START, SEGMENT as i64, BodyCrc::Check)
     }
 
-    /// Gives a stream the log in frames of these lengths, over and over, and returns what it would write.
+    /// Feeds `log` to a stream, cycling through the frame lengths in `frames`. Returns the bytes that a replica would
+    /// write, and the stream.
     fn copy(log: &[u8], frames: &[usize]) -> (Vec<u8>, ReplicaStream) {
         let (mut stream, mut copied, mut rest) = (stream(), Vec::new(), log);
         for len in frames.iter().cycle() {
@@ -414,7 +422,7 @@ mod tests {
             }
             rest = later;
             assert!(frame.is_empty());
-            assert_eq!(stream.received(), START + (log.len() - rest.len()) as i64, "all of a frame is taken");
+            assert_eq!(stream.received(), START + (log.len() - rest.len()) as i64, "the whole frame is consumed");
             assert!(stream.partial.len() < SEGMENT);
             if rest.is_empty() {
                 break;
@@ -432,7 +440,7 @@ mod tests {
         for frames in [[1, 700, 91], [8, 1, 1015], [115, 8, 3]] {
             assert_eq!(copy(&log, &frames).0, log, "{frames:?}");
         }
-        assert_eq!(copy(&self::log(0xFF), &[100]).0, log, "a filler has no meaning");
+        assert_eq!(copy(&self::log(0xFF), &[100]).0, log, "padding is not replicated");
     }
 
     #[test]

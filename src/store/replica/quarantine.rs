@@ -1,13 +1,16 @@
-//! What a copy has to give up is kept beside its store. (A Java slave forgets it.)
+//! Quarantine for log data that a replica has to discard. The data is kept next to the store, whereas a Java slave
+//! drops it.
 //!
 //! ```text
 //! <storePathRootDir>/set-aside/20261221041815123-from-1234/commitlog/00000000000000000000
 //! ```
 //!
-//! Each of these folders is a store: a broker whose storePathRootDir it is builds queues for it and gives its messages out. The log
-//! in it begins with the file that held the first byte given up, so messages from before that are in it too.
+//! Each quarantine directory is a valid store: a broker with it as `storePathRootDir` rebuilds the queues and serves
+//! the messages. Its log starts with the file that held the first discarded byte, so it also contains some earlier
+//! messages.
 //!
-//! A log on a disk of its own stays on it: what was given up as a whole is in a folder `set-aside` of the log's then.
+//! If a whole log is discarded and lives on a separate disk, it stays on that disk, in `set-aside` under the commit log
+//! directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,27 +24,27 @@ use crate::store::files::layout;
 use crate::store::files::owner;
 use crate::store::shared::Shared;
 
-/// The folder of all that one store has set aside.
+/// Name of the directory that holds all quarantined data of a store.
 const DIR_NAME: &str = "set-aside";
-/// In it, what is being copied. It gets its name when it is whole.
+/// Name of the subdirectory for a copy in progress. It is renamed when the copy is complete.
 const UNFINISHED_DIR_NAME: &str = "unfinished";
-/// So many are kept; nothing more is given up before somebody has looked at them and removed some.
+/// Maximum number of quarantined logs. At this limit, no further log tail is discarded until an operator removes some.
 const QUARANTINED_LOGS_MAX: usize = 16;
 /// The log is copied in pieces of this many bytes.
 const COPY_CHUNK_BYTES: usize = 1 << 20;
 
-/// The folder for what lies behind `from`.
+/// Returns the quarantine directory for the log from `from` on.
 pub(crate) fn quarantine_dir(root: &Path, from: PhysicalOffset, now: Millis) -> PathBuf {
     root.join(DIR_NAME).join(format!("{}-from-{from}", local_timestamp(now.0)))
 }
 
-/// Removes what a crash left of a copy. What cannot be removed now is in the way of the next copy, which says so.
+/// Removes an incomplete copy left by a crash. A failure is ignored here, because the next copy reports it.
 pub(crate) fn remove_unfinished(disk: &dyn Disk, root: &Path) {
     let _reported_by_next_copy = disk.remove_dir(&root.join(DIR_NAME).join(UNFINISHED_DIR_NAME));
 }
 
-/// Copies the files that hold the log from `from` on, durably. Nobody writes to the log meanwhile. A copy that fails leaves nothing: it is tried again
-/// every second, and the room is needed.
+/// Durably copies the files that hold the log from `from` on. The log must not be written meanwhile. A failed copy is
+/// removed, because it is retried every second and needs the space.
 pub(crate) fn quarantine_tail(
     shared: &Shared,
     disk: &dyn Disk,
@@ -67,7 +70,7 @@ pub(crate) fn quarantine_tail(
     copied
 }
 
-/// Whether a copy has room, before it takes any from others on the same disk.
+/// Checks in advance that the copy fits, so that it does not fill a disk shared with other brokers.
 fn check_free_space(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, parent: &Path) -> Result<(), Error> {
     let (log, root) = (&shared.log, &shared.options.store.root);
     let needed = log.written() - PhysicalOffset(log.base_of(from)).max(log.start());
@@ -109,8 +112,9 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
     [&target, quarantine_dir].into_iter().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
 }
 
-/// An operator has said that another copy counts (`give-way`): all that is in the store goes into a folder of its own, and the store begins
-/// empty. Returns the folder. A crash on the way is gone on from at the next start.
+/// Performs the resync that an operator requests with the `give-way` file: moves the store's contents to a quarantine
+/// directory, so that the store starts empty. Returns that directory, or `None` if no resync was requested. If a crash
+/// interrupts the move, the next start resumes it.
 pub(crate) fn quarantine_and_resync(
     options: &StoreOptions,
     disk: &dyn Disk,
@@ -122,7 +126,7 @@ pub(crate) fn quarantine_and_resync(
     }
     let _root_lock = disk.lock(&lock).map_err(Error::lock(&lock, "storePathRootDir"))?;
     disk.create_dir(log).map_err(Error::io("create", log))?;
-    // Another root may lead to it.
+    // Lock the log too, because another store root may share it.
     let _log_lock = disk.lock_dir(log).map_err(Error::lock(log, "storePathCommitLog"))?;
     let quarantine_dir = root.join(DIR_NAME).join(format!("{}-whole", local_timestamp(now.0)));
     disk.create_dir(&quarantine_dir).map_err(Error::io("create", &quarantine_dir))?;
@@ -133,7 +137,8 @@ pub(crate) fn quarantine_and_resync(
         let to = quarantine_dir.join(path.file_name().unwrap_or_default());
         let cross_device = io::ErrorKind::CrossesDevices;
         match if is_link(disk, root, &path) { Err(cross_device.into()) } else { disk.rename(&path, &to) } {
-            // Of a folder that is a disk of its own, or a link to one, only the content goes: what comes next belongs there too.
+            // For a mount point or a link to another disk, move only the contents, so that new data goes to the same
+            // disk.
             Err(error) if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::CrossesDevices) => {
                 move_files(disk, &path, &to)?;
             }
@@ -149,14 +154,14 @@ pub(crate) fn quarantine_and_resync(
     Ok(Some(quarantine_dir))
 }
 
-/// Whether a name in the root leads to a folder that is in another one.
+/// Returns whether `path`, an entry of `root`, links to a directory elsewhere.
 fn is_link(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
     let file_id = |path: &Path| Some((disk.device(path).ok()?, disk.inode(path).ok()?));
     file_id(&path.join("..")).is_some_and(|parent_id| Some(parent_id) != file_id(root))
 }
 
-/// Moves the files of a folder that stays. Those that cannot leave its disk go to a folder in it. Queues are folders, and are deleted when the store
-/// is opened without a log.
+/// Moves the files out of a directory that must stay in place. Files that cannot be renamed across disks go to its
+/// `set-aside` subdirectory. Queue directories are not moved; they are deleted when the store opens without a log.
 fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
     let same_disk_dir = from.join(DIR_NAME).join(to.parent().and_then(Path::file_name).unwrap_or_default());
     let mut to = to.to_owned();
@@ -167,7 +172,7 @@ fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
         let mut moved = disk.rename(&path, &to.join(&entry.name));
         if to != same_disk_dir && moved.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices) {
             disk.create_dir(&same_disk_dir).map_err(Error::io("create", &same_disk_dir))?;
-            tracing::warn!(from = %from.display(), folder = %same_disk_dir.display(), "is on a disk of its own: what was in it is set aside there");
+            tracing::warn!(from = %from.display(), dir = %same_disk_dir.display(), "the directory is on a separate disk, so its files are quarantined on that disk");
             to.clone_from(&same_disk_dir);
             moved = disk.rename(&path, &to.join(&entry.name));
         }

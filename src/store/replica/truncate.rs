@@ -1,14 +1,16 @@
-//! Cutting the end of the log back: a follower has records that its new master has not (Java:
-//! `DefaultMessageStore.truncateFiles`, which only moves positions in memory, so that a crash brings the records back).
+//! Truncation of a follower's log when it has records that its new master lacks. Java's
+//! `DefaultMessageStore.truncateFiles` only moves positions in memory, so a crash brings the records back. Here
+//! truncation is durable.
 //!
 //! ```text
-//! (what a master has not is copied to a folder of its own: quarantine.rs)
-//! readers stop at the cut -> checkpoint lowered -> zeros from the cut on, synced -> later files deleted, newest first
-//!                         -> queue files erased, synced -> index cut
+//! (optionally, the records to discard are first copied to a separate directory: quarantine.rs)
+//! readers stop at the new end -> lower the checkpoint -> zero and fsync the rest of the file
+//!     -> delete later files, newest first -> trim and fsync the queue files -> truncate the index
 //! ```
 //!
-//! The checkpoint goes first: were the zeros there and the checkpoint still behind them, recovery would begin behind the hole.
-//! A crash before the zeros leaves the log as it was; one after them leaves it cut, and recovery does the rest.
+//! The checkpoint is lowered first. If it still pointed past the zeroed range after a crash, recovery would start after
+//! the hole. A crash before the zeroing leaves the log unchanged. A crash after it leaves the log truncated, and
+//! recovery completes the work.
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -33,54 +35,54 @@ use crate::store::shared::Shared;
 use crate::store::store::{Event, Store};
 use crate::store::timers;
 
-/// Store time and whatever comes before it: both hosts may be IPv6.
+/// Length of a record header up to and including the store time, allowing for IPv6 hosts.
 const RECORD_HEADER_BYTES: usize = 76;
 
-/// A cut that is not done.
+/// The state of an unfinished truncation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Truncation {
-    /// It waits for the jobs that run; what goes is kept in the folder first, if there is one.
+    /// Waiting for running jobs to finish. If `quarantine_dir` is set, the discarded records are first copied there.
     Requested {
         to: PhysicalOffset,
         quarantine_dir: Option<PathBuf>,
     },
-    /// What goes is being copied.
+    /// The records to discard are being copied.
     Quarantining {
         to: PhysicalOffset,
     },
     Running,
 }
 
-/// What a cut did.
+/// The result of a truncation.
 pub(crate) struct TruncationResult {
-    /// The log ends here.
+    /// The new end of the log.
     pub(crate) end: PhysicalOffset,
     /// The checkpoint that is on disk.
     pub(crate) checkpoint: Checkpoint,
-    /// Units that have left memory.
+    /// Number of buffered consume queue entries that were dropped.
     pub(crate) dropped_units: usize,
-    /// Index files that were shortened and are not synced.
+    /// Index files that were truncated and not yet fsynced.
     pub(crate) index_changed: Vec<u64>,
     pub(crate) index_deleted: Vec<u64>,
 }
 
 impl Store {
-    /// Cuts the end of a copy back to `to`, or to the start of the record that holds `to`: records, their places in queues
-    /// and their keys are gone, durably. A job does it, after those that run; [`Event::Truncated`] says where the log ends.
-    /// Until then no bytes are taken and nothing is dispatched.
+    /// Durably truncates a replica's log to `to`, or to the start of the record that contains `to`, together with the
+    /// consume queues and the index. The work runs as a job once the running jobs have finished, and
+    /// [`Event::Truncated`] reports the new end. Until then, appends are rejected and dispatch is paused.
     ///
     /// # Errors
-    /// The store does not follow a master, has failed or is stopping, another cut is not done, `to` is not in the log, or a group has
-    /// committed what would go.
+    /// The store is not following a master, has failed or is stopping; another truncation is in progress; `to` is
+    /// outside the log; or the truncation would remove committed records.
     pub fn truncate(&mut self, to: PhysicalOffset) -> Result<(), AppendError> {
         self.request_truncation(to, None)
     }
 
-    /// As [`Store::truncate`], after what goes was copied to a folder of its own, which is returned. [`Event::QuarantineFailed`] when that did
-    /// not work: the log is as it was then.
+    /// Like [`Store::truncate`], but first copies the discarded records to a quarantine directory, whose path is
+    /// returned. If the copy fails, [`Event::QuarantineFailed`] is emitted and the log is unchanged.
     ///
     /// # Errors
-    /// As [`Store::truncate`].
+    /// The same as for [`Store::truncate`].
     pub fn quarantine_and_truncate(&mut self, to: PhysicalOffset, now: Millis) -> Result<PathBuf, AppendError> {
         let dir = quarantine::quarantine_dir(&self.shared.options.store.root, to, now);
         self.request_truncation(to, Some(dir.clone()))?;
@@ -114,7 +116,7 @@ impl Store {
         self.truncation.is_some()
     }
 
-    /// The cut, once it is alone; no other job starts before it is done.
+    /// Returns the next truncation job once no other job is running. No other job starts until the truncation is done.
     pub(in crate::store) fn truncation_work(&mut self) -> Option<Work> {
         if !self.is_idle() {
             return None;
@@ -129,19 +131,20 @@ impl Store {
         Some(Work::Truncate { to, checkpoint: self.maintenance.checkpoint() })
     }
 
-    /// What goes was copied, or could not be: then it stays.
+    /// Handles the result of the quarantine copy. If it failed, the truncation is cancelled.
     pub(crate) fn on_quarantined(&mut self, result: Result<(), Error>, events: &mut Vec<Event>) {
         let Some(Truncation::Quarantining { to }) = self.truncation else { return };
         self.truncation = result.is_ok().then_some(Truncation::Requested { to, quarantine_dir: None });
         events.extend(result.err().map(Event::QuarantineFailed));
     }
 
-    /// The store times of the first record at `from` or behind it, and of the newest one; none when there is no such record. One that cannot be
-    /// read counts as old, since nobody knows what would go. Blocks.
+    /// Returns the store times of the first record at or after `from` and of the newest record, or `None` if there is
+    /// no such record. An unreadable record counts as old, since it is unknown what a truncation would discard. Blocks
+    /// on disk I/O.
     #[must_use]
     pub fn store_time_range_from(&self, from: PhysicalOffset) -> Option<(Millis, Millis)> {
         let (log, end) = (&self.shared.log, self.written());
-        // Retention may have deleted what stood there.
+        // Retention may have deleted the file that held `from`.
         let mut position = from.max(log.start());
         while position < end {
             let header = log.read_up_to(position, end, RECORD_HEADER_BYTES, ReadMode::Blocking).ok().flatten();
@@ -155,7 +158,7 @@ impl Store {
         None
     }
 
-    /// The cut is done: the owner's positions follow.
+    /// Updates the store's in-memory positions after a truncation has finished.
     pub(crate) fn on_truncated(&mut self, result: &TruncationResult, events: &mut Vec<Event>) {
         (self.truncation, self.reported_ends_position) = (None, None);
         if result.end < self.reput.dispatched() {
@@ -173,7 +176,7 @@ impl Store {
     }
 }
 
-/// Does the cut; nobody else writes to the store meanwhile.
+/// Performs the truncation. Nothing else may write to the store meanwhile.
 pub(crate) fn truncate(
     shared: &Shared,
     disk: &dyn Disk,
@@ -194,10 +197,10 @@ pub(crate) fn truncate(
     Ok(TruncationResult { end, checkpoint, dropped_units: units, index_changed, index_deleted })
 }
 
-/// The newest start of a record at or before `to`.
+/// Returns the last record boundary at or before `to`.
 fn record_boundary(shared: &Shared, to: PhysicalOffset) -> Result<PhysicalOffset, Error> {
     let written = shared.log.written();
-    // A record that knows its place saves reading its file.
+    // If a valid record starts at `to`, there is no need to scan the file from its start.
     let header = match shared.log.read_up_to(to, written, 1 << 20, ReadMode::Blocking) {
         Ok(header) => header.unwrap_or_default(),
         Err(ReadError::Failed(error)) => return Err(error),
@@ -209,7 +212,7 @@ fn record_boundary(shared: &Shared, to: PhysicalOffset) -> Result<PhysicalOffset
     walk(shared, PhysicalOffset(shared.log.base_of(to)), to, |_| ControlFlow::Continue(()))
 }
 
-/// Cuts the queues in memory. Returns how many units that had, and the queues that are shorter now.
+/// Truncates the queues in memory. Returns the number of buffered entries dropped and the queues that became shorter.
 fn truncate_queues(shared: &Shared, end: PhysicalOffset) -> Result<(usize, Vec<Arc<Queue>>), Error> {
     let (mut units, mut shortened) = (0, Vec::new());
     for queue in shared.queues.all() {
@@ -221,7 +224,8 @@ fn truncate_queues(shared: &Shared, end: PhysicalOffset) -> Result<(usize, Vec<A
     Ok((units, shortened))
 }
 
-/// All records before the end that the checkpoint vouched for are in the queues still.
+/// Lowers the checkpoint to `end` if it lies beyond it. The records before `end` that it covered are still in the
+/// queues.
 fn lower_checkpoint(
     shared: &Shared,
     disk: &dyn Disk,
@@ -237,7 +241,7 @@ fn lower_checkpoint(
     Ok(lowered)
 }
 
-/// Erases the log behind its end.
+/// Erases the log after `end`.
 fn erase_after(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
     let (log, dir) = (&shared.log, &shared.options.store.commit_log);
     let base = log.base_of(end);

@@ -1,4 +1,4 @@
-//! Checks appends against the limits of the last survey (`disk_limits.rs`).
+//! Admission control: checks appends against the limits from the last disk usage check (`disk_limits.rs`).
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -15,19 +15,19 @@ use crate::store::read::view::View;
 use crate::store::shared::Shared;
 use crate::store::store::Store;
 
-/// What the disk has room for.
+/// The current disk space and inode limits for appends.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// Why sends are refused.
+    /// The reason why sends are rejected; `None` while the disk has space.
     pub(crate) disk_full_reason: Option<String>,
     pub(crate) byte_limits: ByteLimits,
     queue_limits: QueueLimits,
-    /// The last survey left no inodes for new queues.
+    /// Whether the last disk usage check left no inodes for new queues.
     lacks_inodes: bool,
 }
 
 impl Admission {
-    /// Whether an entry may be written at `position`. `priority` is only asked for when space is short.
+    /// Checks whether an entry may be written at `position`. `priority` is called only when space is short.
     pub(crate) fn check(
         &self,
         shared: &Shared,
@@ -61,14 +61,14 @@ impl Admission {
 
 pub(super) const LOG_DISK: &str = "disk of the commit log";
 
-/// Why writes are refused when too much of `what` is used.
+/// Returns the rejection reason for a `resource` whose usage is above the warning level.
 pub(super) fn usage_limit_reason(shared: &Shared, resource: &str) -> String {
     let limit = shared.settings().retention.disk_warning_percent;
     format!("more than {limit} % of the {resource} is used (diskSpaceWarningLevelRatio)")
 }
 
-/// Whether a producer's message is the first of its queue or lite topic, now or when it is delivered. The broker's own
-/// topics, retries and dead letters are exempt: they use the inodes above the warning level.
+/// Returns whether a producer's message would create a queue or lite topic, now or when it is delivered. System, retry
+/// and dead letter topics are exempt and may use the inodes above the warning level.
 fn needs_new_queue(shared: &Shared, record: &NewRecord<'_>) -> bool {
     let property = |name| properties::get_stored(record.properties, name);
     let target = match topic_name::is_system(record.topic) {
@@ -83,7 +83,7 @@ fn needs_new_queue(shared: &Shared, record: &NewRecord<'_>) -> bool {
 }
 
 impl Store {
-    /// The disk of the log, with the space that it had when the log ended at `written`.
+    /// Describes the commit log's disk, given the `space` measured when the log ended at `written`.
     pub(crate) fn log_disk(&self, space: DiskSpace, written: PhysicalOffset) -> LogDisk {
         LogDisk {
             space,
@@ -94,14 +94,15 @@ impl Store {
         }
     }
 
-    /// Takes the limits of a survey.
+    /// Applies the byte limits from a disk usage check.
     pub(crate) fn set_byte_limits(&mut self, limits: ByteLimits) {
         self.admission.byte_limits = limits;
         self.shared.sends_until.store(limits.sends_until.0, Ordering::Relaxed);
         self.shared.pending_until.store(limits.pending_until.0, Ordering::Relaxed);
     }
 
-    /// Takes the inode count of a survey. The first `on_disk` queues had their files before it.
+    /// Applies the inode count from a disk usage check. `queues_on_disk` is the number of queues whose files existed
+    /// before the check.
     pub(super) fn update_queue_limits(&mut self, inodes: Option<Inodes>, queues_on_disk: u64) {
         let limits = QueueLimits::new(inodes, self.shared.settings().retention.disk_warning_percent, queues_on_disk);
         let lacks_inodes = self.shared.queues.created_count() >= limits.refuse_at;
@@ -120,7 +121,8 @@ impl Store {
         (self.admission.queue_limits, self.admission.lacks_inodes) = (limits, lacks_inodes);
     }
 
-    /// Reacts to the limits that an append has reached.
+    /// Called after an append. Marks the disk as full, or requests a checkpoint and a disk usage check, if the
+    /// respective limit is reached.
     pub(crate) fn check_limits(&mut self) {
         if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.sends_until {
             self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK)), &mut Vec::new());

@@ -1,56 +1,60 @@
-//! How much may be written until the next survey of the disk, and for what. Pure.
+//! Write limits, by priority, that apply until the next disk usage check. This module does no I/O.
 //!
 //! ```text
 //! used:  ... | diskSpaceCleanForciblyRatio | diskSpaceWarningLevelRatio | headroom | 100 %
-//! Priority::Send      --------------------->
-//! Priority::Pending   ---------------------> ...... (*) ................>
-//! Priority::Essential ----------------------------------------------------------->
-//!                                            (*) unless retention will free nothing by it
+//! Priority::Send      ------------------------------------------------->
+//! Priority::Pending   ------------------------------------------------->  (*)
+//! Priority::Essential ----------------------------------------------------------------->
+//! (*) and beyond the warning level until only the headroom is free, if that lets retention free space
 //! ```
 //!
-//! A survey turns free bytes into log positions, so each append is checked without a system call.
+//! The check converts free bytes into log positions, so that each append is checked without a system call.
 
 use crate::env::{DiskSpace, Inodes};
 use crate::protocol::ids::PhysicalOffset;
 
-/// The disk is surveyed again whenever the log has grown by this fraction of it. Other brokers may write to it too.
+/// Disk usage is checked again whenever the log has grown by the disk size divided by this number. Other brokers may
+/// write to the same disk.
 const CHECKS_PER_DISK: u64 = 200;
 
-/// The headroom holds at least this many log files. The copies of one file come with records that retire the originals.
+/// Minimum size of the headroom, in log files. One file is not enough, because copying its pending messages forward
+/// also writes records that retire the originals.
 const HEADROOM_FILES: u64 = 2;
 
-/// Pending work that must proceed leaves this share of one log file, in percent, for the copies of the next file. It is
-/// less than the headroom, because a disk that has only the headroom left could otherwise never drain.
+/// Space that `PendingWork::MustProceed` leaves free for copying the next file forward, in percent of one log file. It
+/// is less than the headroom, because a disk that has only the headroom left could otherwise never drain.
 const LAST_ROOM_PERCENT: u64 = 150;
 
-/// A follower may use all but this fraction of the headroom, since it must also take its leader's copies.
+/// A follower keeps only the headroom divided by this number free, since it must also store its leader's copies.
 const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
 
 /// A new queue needs a directory for its topic, one for itself, and a file.
 const INODES_PER_QUEUE: u64 = 3;
 
-/// New queues are written out as soon as they need this fraction of all inodes, so that all brokers see them used.
+/// New queues are written to disk as soon as they need the inode total divided by this number, so that other brokers on
+/// the disk see those inodes as used.
 const INODE_BATCHES: u64 = 100;
 
-/// How full the disk may be for an append.
+/// The priority of an append, which determines how full the disk may be for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
-    /// New messages, and whatever else can be refused.
+    /// New messages, and any other write that can be rejected.
     Send,
     /// Finishes accepted work, such as a commit or the delivery of a delayed message.
     Pending,
-    /// Lets retention delete a file, or consumers go on.
+    /// Lets retention delete a file, or lets consumers make progress.
     Essential,
 }
 
-/// The limits that a survey has set.
+/// The log position limits computed by a disk usage check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ByteLimits {
     /// The disk is above `diskSpaceWarningLevelRatio` once the log has reached this position.
     pub(crate) sends_until: PhysicalOffset,
-    /// Pending work may be written up to here, even if sends are refused. For a follower: its leader's bytes.
+    /// Pending work may be written up to this position, even if sends are rejected. On a follower, the limit applies to
+    /// replicated data.
     pub(crate) pending_until: PhysicalOffset,
-    /// The next survey is due at this position at the latest.
+    /// The next disk usage check is due when the log reaches this position, if not earlier.
     pub(super) check_at: PhysicalOffset,
 }
 
@@ -65,20 +69,20 @@ impl Default for ByteLimits {
 /// Whether pending work may be written above the warning level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PendingWork {
-    /// No: retention would free nothing by it.
+    /// Pending work waits, because writing it would not let retention free any space.
     Waits,
-    /// Yes, up to the headroom.
+    /// Pending work is written until only the headroom is free.
     Proceeds,
-    /// Copying all files forward has freed too little, so nothing else can free space. It may use half of what is left,
-    /// but not the room for the copies of one file.
+    /// Copying all files forward has freed too little, so only finishing pending work can free space. It may use half
+    /// of the remaining space, but must leave enough to copy one file forward.
     MustProceed,
 }
 
-/// The disk of the commit log, as a survey has found it.
+/// The state of the commit log's disk at a disk usage check.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogDisk {
     pub(crate) space: DiskSpace,
-    /// The end of the log when the survey began.
+    /// The end of the log when the check began.
     pub(crate) written: PhysicalOffset,
     pub(crate) file_bytes: u64,
     /// `diskSpaceWarningLevelRatio`.
@@ -99,7 +103,7 @@ impl LogDisk {
         self.space.available <= self.headroom()
     }
 
-    /// Whether sends alone can leave too little room for the copies of one file.
+    /// Returns whether sends alone can leave too little space to copy one file's pending work forward.
     pub(super) fn is_too_small(&self) -> bool {
         part_above_percent(self.space.total, self.warning_percent) < HEADROOM_FILES * self.file_bytes
     }
@@ -119,7 +123,7 @@ impl LogDisk {
         };
         let check_at = after((self.space.total / CHECKS_PER_DISK).max(1));
         ByteLimits {
-            // Exactly at the level the disk is not above it yet.
+            // Usage exactly at the warning level does not yet exceed it, hence the one byte.
             sends_until: position_leaving_free(
                 part_above_percent(self.space.total, self.warning_percent).saturating_sub(1),
             ),
@@ -135,7 +139,7 @@ impl LogDisk {
 pub(crate) struct QueueLimits {
     /// No send may create a queue once there are this many.
     pub(super) refuse_at: u64,
-    /// The queues are written out, and the disk is surveyed again, once there are this many.
+    /// At this count, the queues are written to disk and disk usage is checked again.
     pub(super) checkpoint_at: u64,
 }
 
@@ -146,7 +150,7 @@ impl Default for QueueLimits {
 }
 
 impl QueueLimits {
-    /// The first `on_disk` queues had their files before `inodes` was measured.
+    /// Computes the limits. `queues_on_disk` is the number of queues whose files existed before `inodes` was measured.
     pub(crate) fn new(inodes: Option<Inodes>, warning_percent: u8, queues_on_disk: u64) -> QueueLimits {
         let Some(Inodes { total, available }) = inodes else { return QueueLimits::default() };
         let allowed = available.saturating_sub(part_above_percent(total, warning_percent)) / INODES_PER_QUEUE;
@@ -171,7 +175,7 @@ mod tests {
         LogDisk { space, written: PhysicalOffset(1_000), file_bytes, warning_percent: 90, is_leader }
     }
 
-    /// The bytes that sends and pending work may write.
+    /// Returns how many bytes sends and pending work may write.
     fn writable_bytes(disk: LogDisk, pending: PendingWork) -> (i64, i64) {
         let limits = disk.limits(pending);
         (limits.sends_until - disk.written, (limits.pending_until - disk.written).max(0))

@@ -1,4 +1,5 @@
-//! The job that measures the disks and the ages of log files, and finds the oldest records that are still pending.
+//! The disk usage check: a job that measures the disks and the ages of log files, and finds the oldest records that are
+//! still pending.
 
 use std::path::{Path, PathBuf};
 
@@ -11,16 +12,17 @@ use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::Error;
 use crate::store::shared::Shared;
 
-/// Pending work that the owner knows by queue offset. Finding its records may need the disk, so the survey does it.
+/// Pending work that the broker knows only by queue offset. The disk usage check resolves the offsets to log positions,
+/// because that may need disk I/O.
 #[derive(Clone, Debug, Default)]
 pub struct Backlog {
-    /// The oldest half message that may be open.
+    /// Queue offset of the oldest half message whose transaction may be unresolved.
     pub half_message: Option<QueueOffset>,
     /// The oldest message of each delay level that may not have been delivered.
     pub delay_levels: Vec<(QueueId, QueueOffset)>,
 }
 
-/// The state of the store when a survey begins.
+/// The state of the store when a disk usage check begins.
 #[derive(Debug)]
 pub(crate) struct DiskCheckInput {
     pub(crate) at: Moment,
@@ -34,9 +36,10 @@ pub(crate) struct DiskReport {
     pub(crate) input: DiskCheckInput,
     pub(crate) segments: Vec<SegmentAge>,
     pub(crate) disks: Disks,
-    /// Of the disk of the consume queues.
+    /// Inode usage of the disk that holds the consume queues.
     pub(super) inodes: Option<Inodes>,
-    /// No open half message, and no waiting message of a delay level, lies before these positions.
+    /// No unresolved half message lies before this position. `delayed` is the same bound for undelivered delay level
+    /// messages.
     pub(super) half_message: Option<PhysicalOffset>,
     pub(crate) delayed: Option<PhysicalOffset>,
 }
@@ -44,12 +47,12 @@ pub(crate) struct DiskReport {
 pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput) -> Result<DiskReport, Error> {
     let (dir, queues) = (&shared.options.store.commit_log, &shared.options.store.consume_queue());
     let space = |dir: &PathBuf| disk.space(dir).map_err(Error::io("measure", dir));
-    let device = |dir: &PathBuf| disk.device(dir).map_err(Error::io("look at", dir));
+    let device = |dir: &PathBuf| disk.device(dir).map_err(Error::io("inspect", dir));
     let entries = disk.list(dir).map_err(Error::io("list", dir))?;
     let is_separate_disk = device(dir)? != device(queues)?;
     let disks = Disks { log: space(dir)?, queues: is_separate_disk.then(|| space(queues)).transpose()? };
     if let Err(error) = reserve::ensure(disk, &shared.options.store.reserve(), disks.queues.unwrap_or(disks.log)) {
-        tracing::warn!(%error, "no space is kept for a start on a full disk");
+        tracing::warn!(%error, "cannot create the reserve file; the broker may be unable to start on a full disk");
     }
     let inodes = disk.inodes(queues).map_err(Error::io("measure", queues))?;
     let Backlog { half_message, delay_levels } = &input.backlog;
@@ -69,19 +72,20 @@ pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput
 }
 
 fn can_create_file(disk: &dyn Disk, dir: &Path) -> bool {
-    // No topic has a dot in its name.
+    // The name cannot clash with a topic directory, because topic names have no dots.
     let probe = dir.join(".inode-probe");
     disk.open(&probe, OpenMode::Create { len: 0 }).is_ok() && disk.remove(&probe).is_ok()
 }
 
-/// A position before which the queue has no message from `offset` on; none if there is no such queue.
+/// Returns a lower bound for the log positions of the queue's messages from `offset` on, or `None` if the queue does
+/// not exist.
 fn oldest_pending_position(
     shared: &Shared,
     topic: &str,
     queue: QueueId,
     offset: QueueOffset,
 ) -> Option<PhysicalOffset> {
-    // Taken first: a message that is dispatched during the survey lies behind it.
+    // Read this first, so that any message dispatched during the check lies after it.
     let dispatched = shared.dispatched();
     let queue = shared.queues.get(topic, queue)?;
     let range = queue.range();

@@ -1,10 +1,13 @@
-//! Work behind the log: memory into files, files made durable, old files deleted. One such job runs at a time.
+//! Background maintenance: writes buffered queue entries and index keys, fsyncs them and deletes old files. One such
+//! job runs at a time.
 //!
 //! ```text
-//!  units in memory --1 s if a queue has many--> files, page cache --60 s or 1 GiB of log--> synced, checkpoint ("settle")
-//!  keys in memory --5 s or 256 Ki keys--------->
-//!  survey of the disk --10 s--> retention decides --> delete
+//! buffered queue entries --1 s if a queue has many--> files (page cache) --60 s or 1 GiB of log--> fsync, checkpoint
+//! buffered index keys ------5 s or 256 Ki keys------>
+//! disk usage check --10 s--> retention policy --> delete
 //! ```
+//!
+//! A queue's buffered entries are called its tail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,35 +30,39 @@ use crate::store::replica::truncate::TruncationResult;
 use crate::store::shared::{Shared, index_file_name};
 use crate::store::store::{Event, Store};
 
-/// Units in memory before dispatch waits for them to be written: 24 bytes each. From half of that on all tails are written,
-/// long or not; forty thousand busy queues then have fifty units each.
+/// Maximum number of buffered queue entries, at 24 bytes each, before dispatch waits for them to be written. From half
+/// this number on, all tails are written regardless of length; forty thousand busy queues then have fifty entries each.
 pub(crate) const TAIL_UNITS_MAX: usize = 4 * 1024 * 1024;
-/// So often the tails that are worth a write are written.
+/// Interval at which long tails are written.
 const TAIL_INTERVAL_MILLIS: i64 = 1_000;
-/// Keys stay longer: their slots lie all over 20 MB of a file, and the more of them are written at a time, the more
-/// share a page.
+/// Interval at which index keys are written. It is longer than for queue entries because the slots are spread over 20
+/// MB, and in a larger batch more keys share a page.
 const INDEX_INTERVAL_MILLIS: i64 = 5_000;
-/// The queues are made durable after so many bytes of log, because recovery reads them all again ...
+/// Log growth after which a checkpoint is due. It bounds how much recovery has to replay.
 const CHECKPOINT_BYTES_MIN: i64 = 1 << 30;
-/// ... but of many queues only when there are so many bytes for each, because each is a write and a page for the disk ...
+/// Log growth required per modified queue before a checkpoint is due, because each such queue costs a write and a disk
+/// page.
 const CHECKPOINT_BYTES_PER_QUEUE: i64 = 64 << 10;
-/// ... and at the latest then.
+/// Log growth after which a checkpoint is due regardless of the number of queues.
 const CHECKPOINT_BYTES_MAX: i64 = 4 << 30;
-/// Looks at the disk that need no hour of `deleteWhen` after an operator has asked (Java: `MAX_MANUAL_DELETE_FILE_TIMES`).
+/// Number of disk usage checks that ignore `deleteWhen` after an operator has requested deletion (Java:
+/// `MAX_MANUAL_DELETE_FILE_TIMES`).
 const MANUAL_DELETE_CHECKS: u32 = 20;
-/// So often the disk is surveyed while it is full, or while a file waits for its pending work to be copied forward.
+/// Interval of disk usage checks while the disk is full, or while a file waits for its pending work to be copied
+/// forward.
 const URGENT_INTERVAL_MILLIS: i64 = 1_000;
-/// After all files were copied forward once, copying rests for this many survey intervals.
+/// After all files were copied forward once, copying pauses for this many disk usage check intervals.
 const COPY_PAUSE_CHECKS: i64 = 60;
 
-/// What is in memory, written but not durable, or to be deleted.
+/// Tracks data that is buffered, written but not yet fsynced, or waiting to be deleted.
 pub(crate) struct Maintenance {
-    /// A job that writes or deletes queue and index files runs.
+    /// Whether a job that writes or deletes queue and index files is running.
     pub(crate) running: bool,
     pub(crate) is_checking_disk: bool,
-    /// Log files are chosen for deletion and not gone yet. A survey would count their space as used and delete more.
+    /// Whether log files are chosen for deletion but still exist. A disk usage check would count their space as used
+    /// and delete more.
     pub(crate) is_deleting: bool,
-    /// Units in memory.
+    /// Number of consume queue entries buffered in memory.
     pub(crate) tail_units: usize,
     last_tail_write: Moment,
     last_index_write: Moment,
@@ -63,57 +70,59 @@ pub(crate) struct Maintenance {
     pub(super) last_disk_check: Option<Moment>,
     pub(crate) clock_jumps: policy::ClockJumps,
     pins: RetentionPins,
-    /// The oldest record that the owner or the timer wheel needs, beside those of `backlog`.
+    /// The oldest record that the broker or the timer wheel needs, apart from those in `backlog`.
     pinned_from: Option<PhysicalOffset>,
     backlog: Backlog,
-    /// How many of the queues created so far have their files, and how many will when the running settle is done.
+    /// Number of created queues whose files exist. `queues_being_checkpointed` is its value once the running checkpoint
+    /// is done.
     queues_on_disk: u64,
     queues_being_checkpointed: u64,
-    /// The log has said that the disk is too small for its files.
+    /// Whether the warning that the disk is too small for the log file size has been logged.
     has_warned_of_size: bool,
-    /// Surveys left in which expired files go at any hour.
+    /// Number of remaining disk usage checks that delete expired files regardless of the hour.
     manual_checks_left: u32,
-    /// An operator wants the queues freed of what points to deleted log files.
+    /// Whether an operator has requested removal of queue files that point only to deleted log files.
     is_queue_cleanup_requested: bool,
     /// The checkpoint that is on disk.
     checkpoint: Checkpoint,
     pub(super) is_checkpoint_requested: bool,
-    /// The disk is surveyed as soon as the queues are settled.
+    /// Whether to check disk usage as soon as the next checkpoint is saved.
     check_disk_after_checkpoint: bool,
-    /// They could not be settled, for want of space.
+    /// Whether writing the queues or the checkpoint failed because the disk is full.
     is_out_of_space: bool,
-    /// The queues are settled once the log is durable up to here.
+    /// The planned checkpoint. It is written once the log is durable up to its position.
     checkpoint_target: Option<QueueTotals>,
     pub(crate) unsynced_files: BTreeMap<(u64, i64), QueueFile>,
     unsynced_index: BTreeSet<u64>,
-    /// Queues whose files hold units that are gone; these must be erased before the checkpoint passes the record that made
-    /// them go.
+    /// Queues whose files hold stale entries. These must be erased before the checkpoint passes the record that made
+    /// them stale.
     pub(crate) shortened: Vec<Arc<Queue>>,
-    /// Those that a job erases; kept until it has succeeded.
+    /// Shortened queues handed to a job for trimming. They stay here until the job has succeeded.
     being_trimmed: Vec<Arc<Queue>>,
     pub(crate) topics_to_delete: Vec<String>,
-    /// Ends of queues were told, by a broker whose log had gone so far.
+    /// Set when queue end offsets received from another broker need saving. The value is the position that broker's log
+    /// had reached.
     pub(crate) ends_to_save: Option<PhysicalOffset>,
     segments_to_delete: Vec<i64>,
-    /// A job makes this log file before it is needed.
+    /// Start position of the log file that a job is creating ahead of time.
     pub(crate) creating_segment: Option<i64>,
-    /// A job looks through records for the numbers of their queues.
+    /// Whether a job is scanning records for their queue offsets.
     pub(crate) is_scanning_offsets: bool,
-    /// A log file that could not be made ahead: left to the append that needs it.
+    /// Start position of a log file that could not be created ahead of time. The append that needs it creates it.
     pub(crate) segment_failed: Option<i64>,
 }
 
-/// What all queues held when the log was dispatched up to a position.
+/// The total message count of all queues when the log was dispatched up to `position`.
 #[derive(Clone, Copy, Debug)]
 struct QueueTotals {
     position: PhysicalOffset,
     messages: i64,
-    /// Topics that had been removed by then: after another one the sum is wrong.
+    /// Number of topic removals at that time. A later removal invalidates `messages`.
     removals: u64,
 }
 
 impl Maintenance {
-    /// After recovery up to `end`, which wrote some files and did not sync them.
+    /// Creates the state after recovery up to `end`, taking over the files that recovery wrote but did not fsync.
     pub(crate) fn new(
         shared: &Shared,
         checkpoint: Checkpoint,
@@ -146,8 +155,8 @@ impl Maintenance {
             manual_checks_left: 0,
             is_queue_cleanup_requested: false,
             checkpoint,
-            // What recovery read again should not be read a second time; queues that somebody deleted are read again although the
-            // checkpoint says that they are durable.
+            // Checkpoint soon, so that the next recovery does not replay the same data. `rebuilt` covers deleted
+            // queues, which were replayed even though the checkpoint marks them as durable.
             is_checkpoint_requested: checkpoint.queues_position < end || rebuilt,
             check_disk_after_checkpoint: false,
             is_out_of_space: false,
@@ -167,7 +176,7 @@ impl Maintenance {
         maintenance
     }
 
-    /// Has the queues settled, and the disk surveyed afterwards.
+    /// Requests a checkpoint, followed by a disk usage check.
     pub(super) fn request_checkpoint_and_disk_check(&mut self) {
         (self.is_checkpoint_requested, self.check_disk_after_checkpoint) = (true, true);
     }
@@ -180,7 +189,7 @@ impl Maintenance {
         self.being_trimmed.clone()
     }
 
-    /// The log ends before what was settled or written.
+    /// Updates the state after the log was truncated, possibly below checkpointed or written data.
     pub(crate) fn truncate(&mut self, result: &TruncationResult) {
         self.checkpoint = result.checkpoint;
         self.tail_units -= result.dropped_units;
@@ -197,7 +206,7 @@ impl Maintenance {
         self.checkpoint
     }
 
-    /// Files that were written; whether one of them is new must not be forgotten before its folder is synced.
+    /// Records written files that need an fsync. A file stays marked as new until its directory has been fsynced.
     fn note_unsynced(&mut self, files: impl Iterator<Item = QueueFile>) {
         for written in files {
             let known = self.unsynced_files.entry((written.queue.serial, written.file.first_unit));
@@ -208,46 +217,49 @@ impl Maintenance {
 }
 
 impl Store {
-    /// Deletes expired log files now and during the next looks at the disk, whatever the hour (code 329). What is not expired
-    /// stays, as with retention itself.
+    /// Deletes expired log files now and during the next disk usage checks, regardless of the hour (request code 329).
+    /// As with normal retention, unexpired files are kept.
     pub fn delete_expired(&mut self) {
         self.maintenance.manual_checks_left = MANUAL_DELETE_CHECKS;
         self.maintenance.last_disk_check = None;
     }
 
-    /// The oldest record that the owner still needs: retention waits until it is copied forward ([`crate::store::View::expiring_before`]).
+    /// Sets the oldest record that the broker still needs. Retention keeps it until it is copied forward
+    /// ([`crate::store::View::expiring_before`]).
     pub fn pin_from(&mut self, position: Option<PhysicalOffset>) {
         self.maintenance.pinned_from = position.into_iter().chain(self.timer_retention_pin()).min();
     }
 
-    /// Whether the next [`Store::jobs`] begins a survey, which wants [`Store::set_backlog`] first.
+    /// Returns whether the next [`Store::jobs`] call starts a disk usage check. If so, call [`Store::set_backlog`]
+    /// first.
     #[must_use]
     pub fn is_disk_check_due(&self, now: Moment) -> bool {
         !self.stopping && self.disk_check_deadline().is_some_and(|at| now >= at)
     }
 
-    /// Retention waits for this pending work as for [`Store::pin_from`].
+    /// Sets pending work that retention must keep, like [`Store::pin_from`] but by queue offset.
     pub fn set_backlog(&mut self, backlog: Backlog) {
         self.maintenance.backlog = backlog;
     }
 
     pub(crate) fn begin_disk_check(&mut self, now: Now) -> DiskCheckInput {
         (self.maintenance.is_checking_disk, self.maintenance.last_disk_check) = (true, Some(now.steady));
-        // Should the survey fail, the next one waits for its interval.
+        // Clear the position trigger, so that a failed check is retried only after the normal interval.
         self.admission.byte_limits.check_at = PhysicalOffset(i64::MAX);
         self.maintenance.clock_jumps.observe(now, millis(self.shared.settings().retention.file_reserved));
         let (queues_on_disk, backlog) = (self.maintenance.queues_on_disk, self.maintenance.backlog.clone());
         DiskCheckInput { at: now.steady, written: self.written(), queues_on_disk, backlog }
     }
 
-    /// Deletes the queue and index files all of whose entries point to deleted log files (code 306); retention does so only
-    /// when it deletes log files itself. Unlike Java's, the newest file of a queue stays: without it the queue would count from
-    /// 0 again, below the offsets of its consumers.
+    /// Deletes the queue and index files whose entries all point to deleted log files (request code 306). Retention
+    /// does this only when it deletes log files itself. Unlike in Java, the newest file of a queue is kept, because the
+    /// queue would otherwise restart at offset 0, below its consumer offsets.
     pub fn clean_queues(&mut self) {
         self.maintenance.is_queue_cleanup_requested = true;
     }
 
-    /// The one job of upkeep that is due: deletions before writes, so that a topic made anew is not deleted again.
+    /// Returns the next maintenance job that is due. Deletions come before writes, so that the files of a recreated
+    /// topic are not deleted.
     pub(in crate::store) fn maintenance_work(&mut self, now: Now) -> Option<Work> {
         if self.maintenance.running {
             return None;
@@ -260,8 +272,8 @@ impl Store {
             return Some(work);
         }
         let log_start = self.shared.log.start();
-        // The log does not wait for a file that is being made, but goes on in it and in later ones. Deleted before that job ends, it would come
-        // back and stand alone before a hole.
+        // Appends do not wait for the job that creates a file ahead of time, so the log may already be past that file.
+        // If it were deleted before the job ends, the job would recreate it and leave a gap in the file sequence.
         let is_being_created = self.maintenance.creating_segment.is_some_and(|base| base < log_start.0);
         if !self.maintenance.segments_to_delete.is_empty() && !is_being_created {
             let segments = std::mem::take(&mut self.maintenance.segments_to_delete);
@@ -308,8 +320,8 @@ impl Store {
             || uncheckpointed >= CHECKPOINT_BYTES_MIN && uncheckpointed >= by_queues()
     }
 
-    /// The log must be durable as far as it is dispatched now before the checkpoint may say so. What is dispatched while that
-    /// sync runs does not count, or a busy store would never come to it.
+    /// Fixes the position of the next checkpoint and requests a log flush up to it, since a checkpoint may cover only
+    /// durable data. Records dispatched during that flush are left out, or a busy store would never reach a checkpoint.
     pub(crate) fn plan_checkpoint(&mut self, now: Moment) {
         if self.maintenance.checkpoint_target.is_none() && self.is_checkpoint_due(now) {
             self.maintenance.checkpoint_target = Some(self.queue_totals());
@@ -319,7 +331,7 @@ impl Store {
         }
     }
 
-    /// When [`Store::maintenance_work`] has something to do, as far as time decides.
+    /// Returns when [`Store::maintenance_work`] next has time-triggered work.
     pub(crate) fn maintenance_deadline(&self) -> Option<Moment> {
         if self.maintenance.running {
             return None;
@@ -334,7 +346,8 @@ impl Store {
         [tails, index, checkpoint].into_iter().flatten().min()
     }
 
-    /// Takes what is in memory, and with `settle` all that is to be synced.
+    /// Plans a job that writes the buffered entries and keys. With `checkpoint`, the job also fsyncs all written files
+    /// and saves a checkpoint.
     pub(in crate::store) fn plan_tail_write(&mut self, now: Now, checkpoint: bool) -> WriteTails {
         let all = checkpoint || self.is_tail_memory_high();
         let queues = Some(if all { TailSelection::All } else { TailSelection::Long });
@@ -349,7 +362,7 @@ impl Store {
             self.maintenance.queues_being_checkpointed = self.shared.queues.created_count();
             let planned = self.maintenance.checkpoint_target.take();
             CheckpointWork {
-                // Copies: should the job fail, all of them are still to be synced.
+                // Clone the lists, because all these files still need an fsync if the job fails.
                 queue_files: self.maintenance.unsynced_files.values().cloned().collect(),
                 index_files: self.maintenance.unsynced_index.iter().copied().collect(),
                 shortened: self.maintenance.being_trimmed(),
@@ -364,17 +377,19 @@ impl Store {
         QueueTotals { position: self.reput.dispatched(), messages: queues.message_count(), removals: queues.removals() }
     }
 
-    /// The checkpoint that holds once everything dispatched so far is durable.
+    /// Returns the checkpoint to save once everything dispatched so far is durable.
     fn next_checkpoint(&self, planned: Option<QueueTotals>) -> Checkpoint {
-        // With ASYNC_FLUSH messages are dispatched before they are durable, so a busy store knows its sum only for where it had planned to settle.
-        // Without a sum recovery would not notice a queue whose files are gone. All these positions are starts of records.
+        // With ASYNC_FLUSH, messages are dispatched before they are durable, so a busy store knows its message count
+        // only at the planned position. Without the count, recovery would not notice a queue whose files are missing.
+        // All these positions are record boundaries.
         let flushed = self.flush.flushed();
         let is_valid =
             |totals: &QueueTotals| totals.position <= flushed && totals.removals == self.shared.queues.removals();
         let totals =
             if self.reput.dispatched() <= flushed { Some(self.queue_totals()) } else { planned.filter(is_valid) };
         let position = totals.map_or(flushed, |totals| totals.position);
-        // Of a log that was a group's and is none's now the old word stays: it has not lost what it had then.
+        // If the log no longer belongs to a DLedger group, keep the old committed position: the log still has that
+        // data.
         let confirmed = match self.shared.options.commits {
             Some(_) => self.flush.committed().min(self.flush.flushed()).0,
             None => self.maintenance.checkpoint.confirmed,
@@ -424,7 +439,7 @@ impl Store {
         }
         match written.failure {
             None => {}
-            // The units stay in memory and are written when there is space again.
+            // The entries stay in memory and are written when there is space again.
             Some(error) if error.is_disk_full() => {
                 self.maintenance.is_out_of_space = true;
                 self.set_disk_full(Some(error.to_string()), events);
@@ -442,7 +457,7 @@ impl Store {
         let retained_from = self.retained_from.map_or(retained_from, |kept| kept.min(retained_from));
         let active_base = self.shared.log.base_of(retained_from);
         let is_manual = self.maintenance.manual_checks_left > 0;
-        // A copy may have begun elsewhere since the look.
+        // A replica's log start may have moved since the check ran.
         let log_start = self.shared.log.start();
         let segments: Vec<_> = report.segments.iter().copied().filter(|segment| segment.base >= log_start.0).collect();
         let now = (self.maintenance.clock_jumps.clamp_to_observed(now), &self.maintenance.clock_jumps);
@@ -450,7 +465,7 @@ impl Store {
         let disk = self.log_disk(report.disks.log, report.input.written);
         let blocked_until = self.exclude_pinned(report, &disk, &mut decision);
         let is_copying = self.is_worth_copying(blocked_until, &disk, report.input.at);
-        // The headroom may not hold the copies of another file before the emptied ones are gone.
+        // The headroom may not hold the copies of another file until the files already copied forward are deleted.
         let has_space = !disk.is_exhausted() || decision.delete.is_empty();
         let expiring = blocked_until.filter(|_| is_copying && has_space);
         self.shared.expiring_before.store(expiring.unwrap_or_default().0, Ordering::Relaxed);
@@ -462,7 +477,7 @@ impl Store {
             _ => PendingWork::Proceeds,
         }));
         self.update_queue_limits(report.inodes, report.input.queues_on_disk);
-        // The log may have grown during the survey.
+        // The log may have grown during the check.
         let full =
             decision.full_disk.or((self.written() >= self.admission.byte_limits.sends_until).then_some(LOG_DISK));
         self.maintenance.is_out_of_space &= full.is_some();
@@ -473,14 +488,15 @@ impl Store {
         self.delete_segments(decision.delete);
     }
 
-    /// Takes the files with pending work out of the decision. Returns the end of the first of them.
+    /// Removes the files with pending work from the decision. Returns the end of the first such file.
     fn exclude_pinned(
         &mut self,
         report: &DiskReport,
         disk: &LogDisk,
         decision: &mut policy::RetentionDecision,
     ) -> Option<PhysicalOffset> {
-        // Delay levels have to be shorter than retention (docs/operations/retention.md), so only forced cleaning waits for them.
+        // Delay levels have to be shorter than retention (docs/operations/retention.md), so only forced cleaning waits
+        // for them.
         let delayed = report.delayed.filter(|_| decision.is_forced);
         let from = [self.maintenance.pinned_from, report.half_message, delayed].into_iter().flatten().min();
         if from.is_some() && disk.is_too_small() && !std::mem::replace(&mut self.maintenance.has_warned_of_size, true) {
@@ -509,10 +525,11 @@ impl Store {
         )
     }
 
-    /// Whether a leader's owner is to copy the pending work below `blocked_until` forward.
+    /// Returns whether a leader should copy the pending work below `blocked_until` forward.
     fn is_worth_copying(&mut self, blocked_until: Option<PhysicalOffset>, disk: &LogDisk, now: Moment) -> bool {
         let interval = millis(self.shared.settings().retention.clean_interval);
-        // Without room for deliveries, only the next lap can free what the last ones have left behind.
+        // Pause only briefly when there is no space for deliveries, because then only the next copy pass can free
+        // space.
         let pause_millis =
             COPY_PAUSE_CHECKS * if disk.is_exhausted() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         let expiring = blocked_until.filter(|_| disk.is_leader);
@@ -520,7 +537,8 @@ impl Store {
         self.maintenance.pins.is_worth_copying(expiring, end, file_bytes, (now, pause_millis))
     }
 
-    /// Deletes files of the log, as soon as nothing is lost with them.
+    /// Schedules the deletion of those candidate log files that the checkpoint covers, and requests a checkpoint for
+    /// the rest.
     fn delete_segments(&mut self, candidates: Vec<i64>) {
         let checkpointed_base = self.shared.log.base_of(self.maintenance.checkpoint.queues_position);
         let count = candidates.len();
@@ -530,13 +548,14 @@ impl Store {
         }
         let Some(last) = segments.last() else { return };
         let log_start = PhysicalOffset(last + self.shared.log.segment_bytes());
-        // Readers stop at the new beginning before the first file goes.
+        // Move the log start first, so that readers stop using the files before they are deleted.
         self.shared.log.set_start(log_start);
         self.shared.files.close(|id| matches!(id, FileId::Segment(base) if base < log_start.0));
         (self.maintenance.segments_to_delete, self.maintenance.is_deleting) = (segments, true);
     }
 
-    /// Queues of deleted topics are gone from the disk, or not: the checkpoint that is there now, either way.
+    /// Handles the end of a job that deletes the queues of topics. The returned checkpoint is the one on disk, even if
+    /// the job failed.
     pub(crate) fn on_topics_deleted(&mut self, (checkpoint, result): (Checkpoint, Result<(), Error>)) {
         self.maintenance.running = false;
         self.maintenance.is_checkpoint_requested = true;
@@ -546,7 +565,7 @@ impl Store {
         }
     }
 
-    /// Files that are gone need no sync.
+    /// Removes deleted queue files from the set of files to fsync.
     pub(crate) fn forget_deleted_files(&mut self) {
         self.maintenance
             .unsynced_files

@@ -1,29 +1,29 @@
-//! Keeps retention from deleting files that hold pending work. Pure.
+//! Retention pins, which keep retention from deleting files that hold pending work. This module does no I/O.
 //!
 //! ```text
-//! survey: these files go --some are needed--> View::expiring --> the owner appends copies --> next survey: they go
+//! check finds a pinned file --> View::expiring_before --> the broker appends copies --> next check deletes the file
 //! ```
 //!
-//! `disk_limits.rs` keeps room for the copies. Pending work is given up only as a last resort: by a leader whose full disk
-//! has allowed no progress for ten minutes, and by a follower that has no room left for its leader's copies.
+//! `disk_limits.rs` reserves space for the copies. Pending work is dropped only as a last resort: by a leader whose
+//! full disk has allowed no progress for ten minutes, and by a follower that has no space left for its leader's copies.
 
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// An error is logged when the same record has blocked a full disk for this long.
 const STALL_REPORT_MILLIS: i64 = 30_000;
-/// Its file is deleted after this long.
+/// The file of a record that blocks a full disk is deleted after this long.
 const STALL_MILLIS_MAX: i64 = 600_000;
 
-/// How urgent it is that files are deleted.
+/// The urgency of deleting log files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskPressure {
-    /// They can wait.
+    /// Deletion can wait.
     None,
-    /// A leader refuses sends until they are gone.
+    /// A leader rejects sends until files are deleted.
     Full,
     /// A follower is short of space, and waits for its leader's copies.
     FollowerLow,
-    /// A follower cannot take those copies any more.
+    /// A follower has no space left for its leader's copies.
     FollowerExhausted,
 }
 
@@ -37,14 +37,15 @@ pub(crate) struct RetentionPins {
     abandoned_until: PhysicalOffset,
 }
 
-/// The disk is full, and the oldest pending record does not change.
+/// A period in which the disk is full and the oldest pending record does not change.
 #[derive(Clone, Copy, Debug)]
 struct Stall {
     since: Moment,
     is_reported: bool,
 }
 
-/// One pass over all files while a disk stays short. When pending work fills them, another pass would free nothing.
+/// One pass of copying all files forward while disk space stays low. If pending work fills the files, another pass
+/// would free nothing.
 #[derive(Clone, Copy, Debug)]
 enum CopyPass {
     Running { until: PhysicalOffset },
@@ -58,8 +59,8 @@ impl RetentionPins {
         }
     }
 
-    /// Whether the file that [`RetentionPins::exclude_pinned`] has named is to be copied now, in a log that ends at `end`. After a lap,
-    /// copying rests for `rest_millis` or until the log has grown by a file.
+    /// Returns whether to copy forward the file reported by [`RetentionPins::exclude_pinned`] now. `end` is the end of
+    /// the log. After a full pass, copying pauses for `pause_millis` or until the log has grown by one file.
     pub(super) fn is_worth_copying(
         &mut self,
         expiring: Option<PhysicalOffset>,
@@ -83,8 +84,8 @@ impl RetentionPins {
         matches!(self.copy_pass, Some(CopyPass::Running { .. }))
     }
 
-    /// Takes the files that are needed out of those to delete. Returns the end of the first of them: one file is
-    /// emptied at a time, so that the copies need no more space than that.
+    /// Removes the pinned files from `to_delete` and returns the end of the first one. Files are copied forward one at
+    /// a time, so that the copies need at most one file's worth of space.
     pub(crate) fn exclude_pinned(
         &mut self,
         to_delete: &mut Vec<i64>,
@@ -98,7 +99,8 @@ impl RetentionPins {
         if pressure == DiskPressure::FollowerExhausted
             || pressure == DiskPressure::FollowerLow && from < self.abandoned_until
         {
-            tracing::error!(%from, "short of disk space: this replica deletes pending messages that its leader has not copied forward; give it a disk as large as the leader's");
+            tracing::error!(%from, "short of disk space: this replica deletes pending messages that its leader has not copied forward; \
+                 give it a disk as large as the leader's");
             self.abandoned_until = PhysicalOffset(to_delete.last()? + file_bytes);
             return None;
         }
@@ -121,7 +123,8 @@ impl RetentionPins {
         let stalled = now.since(stall.since);
         if stalled >= STALL_REPORT_MILLIS && !std::mem::replace(&mut stall.is_reported, true) {
             let seconds_left = (STALL_MILLIS_MAX - stalled).max(0) / 1_000;
-            tracing::error!(%from, seconds_left, "the disk is full and pending messages are not being copied forward; free some space, or their file will be deleted");
+            tracing::error!(%from, seconds_left, "the disk is full and pending messages are not being copied forward; free some space, or their file \
+                 will be deleted");
         }
         self.stall.take_if(|_| stalled >= STALL_MILLIS_MAX).is_some()
     }
@@ -131,7 +134,8 @@ impl RetentionPins {
 mod tests {
     use super::*;
 
-    /// Retention wants three files. Returns how many it may delete, and the end of the one that it waits for.
+    /// Simulates a check that wants to delete three files. Returns how many it may delete, and the end of the pinned
+    /// file.
     fn check_disk(pins: &mut RetentionPins, from: i64, pressure: DiskPressure, now: i64) -> (usize, Option<i64>) {
         let mut to_delete = vec![0, 100, 200];
         pins.set_oldest_pinned(Some(PhysicalOffset(from)));

@@ -1,4 +1,5 @@
-//! Which log files go (Java: `DefaultMessageStore.CleanCommitLogService`). Pure.
+//! Retention policy: chooses the commit log files to delete (Java: `DefaultMessageStore.CleanCommitLogService`). This
+//! module does no I/O.
 
 use chrono::{Local, TimeZone, Timelike};
 
@@ -8,18 +9,18 @@ use crate::env::{DirEntry, DiskSpace};
 use crate::protocol::ids::{Millis, Now, millis};
 use crate::store::files::layout;
 
-/// A log file as retention sees it.
+/// The position, modification time and size of a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentAge {
-    /// Its first byte.
+    /// Log position of the file's first byte.
     pub(crate) base: i64,
-    /// Its last change.
+    /// Modification time of the file.
     pub(super) modified: Millis,
-    /// Its length in bytes.
+    /// Length of the file.
     pub(crate) bytes: u64,
 }
 
-/// The log files among the entries of the commit log's folder, oldest first.
+/// Returns the log files among the entries of the commit log directory, oldest first.
 pub(crate) fn ages(entries: &[DirEntry]) -> Vec<SegmentAge> {
     let age = |entry: &DirEntry| {
         let base = layout::parse_offset_name(&entry.name)?;
@@ -30,25 +31,27 @@ pub(crate) fn ages(entries: &[DirEntry]) -> Vec<SegmentAge> {
     ages
 }
 
-/// A wall clock that runs away from the steady one by more than this between two looks was set, or the machine slept.
+/// If the wall clock gains more than this on the monotonic clock between two checks, the clock was set or the machine
+/// was suspended.
 const CLOCK_JUMP_MILLIS: i64 = 60_000;
 
-/// Where the wall clock was set forward while the store is open: no file grows old by that.
+/// Forward jumps of the wall clock since the store was opened. They do not count towards a file's age.
 #[derive(Debug, Default)]
 pub(crate) struct ClockJumps {
     last_observed: Option<Now>,
-    /// What the clock said before and after each, oldest first.
+    /// The wall time before and after each jump, oldest first.
     forward: Vec<(Millis, Millis)>,
 }
 
 impl ClockJumps {
-    /// Looks at the clocks. Steps that all files younger than `reserved` have come after are forgotten.
+    /// Samples both clocks to detect a jump. Jumps older than `reserved_millis` are forgotten, since they affect no
+    /// unexpired file.
     pub(crate) fn observe(&mut self, now: Now, reserved_millis: i64) {
         let expected = self
             .last_observed
             .map_or(now.wall, |last_observed| last_observed.wall.plus(now.steady.since(last_observed.steady)));
         self.last_observed = Some(now);
-        // A clock that is set back takes back what it went forward.
+        // A backward jump cancels earlier forward jumps, newest first.
         let mut back = expected.since(now.wall);
         while back > 0
             && let Some((before, after)) = self.forward.pop()
@@ -66,7 +69,7 @@ impl ClockJumps {
         self.forward.drain(..old);
     }
 
-    /// `now`, or the last look if that was earlier: a step since then is not known yet.
+    /// Limits `now` to the wall time of the last sample, because a jump since then would not be known yet.
     pub(crate) fn clamp_to_observed(&self, now: Millis) -> Millis {
         self.last_observed.map_or(now, |last_observed| last_observed.wall.min(now))
     }
@@ -76,8 +79,9 @@ impl ClockJumps {
         now.since(modified) - later.map(|(before, after)| after.since(*before)).sum::<i64>()
     }
 
-    /// How old each file is at least. One with a time in the future was written while the clock was ahead: it is as old as the next one that has
-    /// a time. Times in the past are believed as they are, for a clock that was behind must not make its neighbours expire.
+    /// Returns a lower bound for the age of each file. A file dated in the future was written while the clock was
+    /// ahead, and gets the age of the next newer file with a plausible date. Past dates are used as they are and do not
+    /// affect other files, so a clock that was behind cannot make neighbouring files expire.
     fn ages(&self, segments: &[SegmentAge], now: Millis) -> Vec<i64> {
         let mut newer = 0;
         let mut ages: Vec<i64> = Vec::with_capacity(segments.len());
@@ -95,37 +99,39 @@ impl ClockJumps {
 /// The disks of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Disks {
-    /// That of the log.
+    /// The disk of the commit log.
     pub(crate) log: DiskSpace,
-    /// That of the consume queues and the index, if it is another one.
+    /// The disk of the consume queues and the index, if it is a separate one.
     pub(crate) queues: Option<DiskSpace>,
 }
 
-/// What to do.
+/// The result of applying the retention policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionDecision {
     /// Files to delete, oldest first.
     pub(crate) delete: Vec<i64>,
-    /// Writes are refused until this disk is emptier.
+    /// Description of the disk that is above the warning level, if any. Writes are rejected until it has more space.
     pub(crate) full_disk: Option<&'static str>,
-    /// Files go because a disk is above `diskSpaceCleanForciblyRatio`.
+    /// Whether files are deleted because a disk is above `diskSpaceCleanForciblyRatio`.
     pub(super) is_forced: bool,
 }
 
 impl RetentionDecision {
-    /// Whether it is the separate disk of the consume queues that refuses writes.
+    /// Returns whether the full disk is the separate disk of the consume queues.
     pub(super) fn are_queues_full(&self) -> bool {
         self.full_disk.is_some_and(|disk| disk != LOG_DISK)
     }
 }
 
-/// Decides by the ages of the files, the hour of the local day and the used shares of the disks. `by_hand` stands for the hour when an
-/// operator asks (code 329).
+/// Chooses the files to delete from their ages, the local hour and the disk usage. `is_manual` overrides `deleteWhen`
+/// when an operator requests deletion (request code 329).
 ///
-/// `open` is the start of the file that is being written: it and later ones never go. Lengths do not tell which that is, for a file
-/// that is being made is seen with a length of 0. Unlike Java, which deletes a full round of ten, a disk above
-/// `diskSpaceCleanForciblyRatio` costs only as many unexpired files as bring it below. What the disk of the queues gains by a file of the log
-/// nobody knows before: it costs one at a time.
+/// `active_base` is the start of the file being written. That file and later ones are never deleted. File lengths
+/// cannot identify it, because a file being created has length 0.
+///
+/// Above `diskSpaceCleanForciblyRatio`, only as many unexpired files are deleted as bring the disk below it, whereas
+/// Java deletes a full batch of ten. For a separate queue disk, the space freed per log file is not known in advance,
+/// so one file is deleted per check.
 pub(crate) fn decide(
     options: &Retention,
     segments: &[SegmentAge],
@@ -165,10 +171,10 @@ fn is_above(disk: DiskSpace, percent: u8) -> bool {
     u128::from(used) * 100 > u128::from(disk.total) * u128::from(percent)
 }
 
-/// Those of the files to delete that may go now, because all that is made of them is durable up to `settled`, the start of a file. A crash would
-/// otherwise lose what the log cannot tell again: that a queue ends at 40, and not at 0.
+/// Keeps only the files in `delete` that lie below `checkpointed_base`, a file start up to which all derived data is
+/// durable. Otherwise a crash could lose state that the remaining log cannot restore, such as a queue's max offset.
 ///
-/// When the disk has no room even for that (`is_out_of_space`), the oldest makes it.
+/// If the disk is too full to write a checkpoint (`is_out_of_space`), the oldest file is deleted anyway to make space.
 pub(crate) fn limit_to_checkpointed(mut delete: Vec<i64>, checkpointed_base: i64, is_out_of_space: bool) -> Vec<i64> {
     let count = delete.iter().take_while(|base| **base < checkpointed_base).count();
     delete.truncate(count.max(usize::from(is_out_of_space)));
@@ -245,7 +251,7 @@ mod tests {
 
     #[test]
     fn forced_cleaning_deletes_only_as_many_files_as_needed() {
-        // Six of 100 bytes on a disk of 10,000: each is one percent.
+        // There are six files of 100 bytes on a disk of 10,000 bytes, so each is one percent.
         let now = Millis(1_700_000_000_000);
         let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentAge { modified: now, ..s }).collect();
         let decide = |bytes| {
@@ -271,11 +277,12 @@ mod tests {
         assert_eq!(decide(&segments(now.0), 75), (vec![], None));
         assert_eq!(decide(&segments(now.0), 76), (vec![0, 100, 200], None));
         assert_eq!(decide(&fresh, 85), (vec![], None));
-        assert_eq!(decide(&fresh, 86), (vec![0], None), "what it gains is seen at the next look");
+        assert_eq!(decide(&fresh, 86), (vec![0], None), "only the next check shows how much space was freed");
         assert_eq!(decide(&fresh, 91), (vec![0], Some("disk of the consume queues and the index")));
     }
 
-    /// Files written so many hours ago, oldest first, by a clock that may have been wrong; the ages they are given.
+    /// Asserts the ages computed for files dated `written` hours ago, oldest first, by a clock that may have been
+    /// wrong.
     fn check_ages(jumps: &ClockJumps, written: &[i64], expected: &[i64]) {
         let now = jumps.last_observed.unwrap_or_default().wall;
         let segment = |hours: &i64| SegmentAge { base: 0, modified: Millis(now.0 - hours * HOUR), bytes: 100 };
@@ -290,7 +297,7 @@ mod tests {
         check_ages(&jumps, &[100, 90, 80], &[100, 90, 80]);
         check_ages(&jumps, &[100, -5_000, -4_000, 80, 0], &[100, 80, 80, 80, 0]);
         check_ages(&jumps, &[-2, -1], &[0, 0]);
-        // A clock that was behind makes only its own file old.
+        // A clock that was behind affects only the age of the file written at that time.
         check_ages(&jumps, &[3, 400_000, 1], &[3, 400_000, 1]);
     }
 
@@ -311,7 +318,7 @@ mod tests {
         check_ages(&jumps, &[662, 5], &[12, 5]);
         advance(&mut jumps, 1, -600);
         check_ages(&jumps, &[63, 5], &[13, 5]);
-        // What is left of the first one has been before all that is kept.
+        // The rest of the first jump is now older than the retention period and is forgotten.
         advance(&mut jumps, 100, 0);
         assert_eq!(jumps.forward, []);
     }
@@ -337,7 +344,8 @@ mod tests {
             decide(&options(vec![]), segments, active_base, used(9_900), (now, &ClockJumps::default()), false).delete
         };
         assert_eq!(decide(&old, 500), [400]);
-        // The first file of an empty log, seen while it is made: it was deleted, and every send failed.
+        // The first file of an empty log has length 0 while it is being created. Deleting it would make every send
+        // fail.
         let being_created: Vec<_> = [0, 100].map(|base| SegmentAge { base, modified: now, bytes: 0 }).into();
         assert!(decide(&being_created[..1], 0).is_empty());
         assert_eq!(decide(&being_created, 100), [0]);

@@ -1,6 +1,6 @@
-//! A little space and one inode that are kept back, so that a broker can start on a full disk and serve reads.
+//! A reserve of a little disk space and one inode, so that a broker can start on a full disk and serve reads.
 //!
-//! The file `reserve` occupies them while there is plenty of space, and is deleted when a start finds none.
+//! The file `reserve` is created while there is plenty of space, and is deleted when a start finds the disk full.
 
 use std::io;
 use std::path::Path;
@@ -18,21 +18,21 @@ pub(crate) fn ensure(disk: &dyn Disk, path: &Path, space: DiskSpace) -> Result<(
     if space.available < FREE_SPACE_FACTOR * RESERVE_BYTES as u64 {
         return Ok(());
     }
-    let file = disk.open(path, OpenMode::Create { len: 0 }).map_err(Error::io("make", path))?;
-    if file.size().map_err(Error::io("look at", path))? >= RESERVE_BYTES as u64 {
+    let file = disk.open(path, OpenMode::Create { len: 0 }).map_err(Error::io("create", path))?;
+    if file.size().map_err(Error::io("inspect", path))? >= RESERVE_BYTES as u64 {
         return Ok(());
     }
-    // Zeros could become a hole.
+    // Write non-zero bytes, because the file system could store zeros as a hole.
     file.write_all_at(0, &[b'.'; RESERVE_BYTES]).and_then(|()| file.sync()).map_err(Error::io("write", path))
 }
 
-/// Removes the file `abort` at a clean stop. If the reserve is used up, `abort` becomes the new one, so that no other
-/// program takes the block and the inode that the next start needs.
+/// Removes the `abort` file at a graceful shutdown. If the reserve is used up, `abort` is renamed to be the new
+/// reserve, so that no other program takes the block and the inode that the next start needs.
 pub(crate) fn remove_abort(disk: &dyn Disk, abort: &Path, path: &Path) -> io::Result<()> {
     if !disk.exists(path) && disk.rename(abort, path).is_ok() { Ok(()) } else { disk.remove(abort) }
 }
 
-/// Runs `act`. If the disk is full, deletes the reserve and runs it again.
+/// Runs `operation`. If it fails because the disk is full, deletes the reserve and runs it again.
 pub(crate) fn retry_with_reserve<T>(
     disk: &dyn Disk,
     path: &Path,
@@ -40,7 +40,7 @@ pub(crate) fn retry_with_reserve<T>(
 ) -> Result<T, Error> {
     match operation() {
         Err(error) if error.is_disk_full() && disk.exists(path) => {
-            tracing::warn!(%error, "the disk is full, its reserve is used up");
+            tracing::warn!(%error, "the disk is full; deleting the reserve file and retrying");
             disk.remove(path).map_err(Error::io("delete", path))?;
             operation()
         }

@@ -1,7 +1,7 @@
-//! `config/timercheck`, and what brokers tell each other of it (code 60).
+//! The timer checkpoint: the file `config/timercheck`, and the form that brokers exchange (request code 60).
 //!
-//! Both begin with Java's seven numbers, and Java reads no further. In the file a checksum covers those too, so a start sees whether Java has had
-//! the store since.
+//! Both begin with Java's seven fields, and Java reads no further. In the file a checksum also covers those fields, so
+//! that a start detects whether a Java broker has used the store since.
 
 use std::path::PathBuf;
 
@@ -19,32 +19,33 @@ use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::store::error::Error;
 use crate::store::shared::Shared;
 
-/// Java's length of the file.
+/// Length of the file as Java creates it.
 const FILE_BYTES: usize = 4096;
 
 /// Timers that were delivered without a record of it in this log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExternalProgress {
-    /// By Java, or by this slave.
+    /// Timers delivered by a Java broker, or by this broker as a slave.
     pub(super) progress: TimerProgress,
-    /// By another slave of ours.
+    /// Timers delivered by another mqcontainer slave.
     pub(super) escaped: EscapedProgress,
-    /// Java's count of changes; none of what this broker has delivered itself.
+    /// The Java checkpoint's data version; `None` for timers that this broker delivered itself.
     pub(super) version: Option<DataVersion>,
-    /// Java has delivered the slots before.
+    /// A Java broker has delivered all slots before this time.
     pub(super) last_read: Millis,
 }
 
-/// How far a slave of ours has come that acted for its master. It has left some timers out, so the master goes through all of them again.
+/// Delivery progress of an mqcontainer slave that was acting master. Such a slave skips some timers, so the master
+/// scans all of them again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct EscapedProgress {
     progress: TimerProgress,
-    /// Its copy of the timer topic begins here.
+    /// The min offset of the timer topic on that slave.
     min_offset: QueueOffset,
 }
 
 impl EscapedProgress {
-    /// Of this broker's own time as a slave.
+    /// Wraps the progress that this broker made while it was a slave.
     pub(super) fn local(progress: TimerProgress) -> EscapedProgress {
         EscapedProgress { progress, min_offset: QueueOffset(0) }
     }
@@ -53,7 +54,7 @@ impl EscapedProgress {
         unit.offset >= self.min_offset && self.progress.covers(unit.tick, unit.offset)
     }
 
-    /// Adds what another slave says of the timers below `end`.
+    /// Merges another slave's progress, limited to queue offsets below `end`.
     pub(super) fn merge(&mut self, other: &EscapedProgress, end: QueueOffset) {
         if !self.progress.includes(&other.progress) {
             self.progress.merge(&other.progress);
@@ -64,14 +65,14 @@ impl EscapedProgress {
 }
 
 impl From<TimerProgress> for ExternalProgress {
-    /// Other masters have stored these for this slave.
+    /// Wraps the progress of timers that this slave has escaped to other masters.
     fn from(progress: TimerProgress) -> ExternalProgress {
         ExternalProgress { progress, ..ExternalProgress::default() }
     }
 }
 
 impl ExternalProgress {
-    /// Of another broker's answer to code 60; none when it is no checkpoint.
+    /// Parses another broker's response to request code 60. Returns `None` if it is not a checkpoint.
     #[must_use]
     pub fn decode(body: &[u8]) -> Option<ExternalProgress> {
         let (java, mut extension) = TimerCheckpoint::decode(body)?;
@@ -94,7 +95,8 @@ impl ExternalProgress {
     }
 }
 
-/// Java has delivered the slots before its time, as far as it had indexed the timer topic.
+/// Converts a Java checkpoint to progress: Java has delivered the slots before `last_read`, as far as it had indexed
+/// the timer topic.
 fn java_progress(java: &TimerCheckpoint) -> TimerProgress {
     let mut progress = TimerProgress::default();
     progress.raise(Tick::ALL.start..Tick::new(java.last_read, false), QueueOffset(java.master_queue_offset));
@@ -104,11 +106,11 @@ fn java_progress(java: &TimerCheckpoint) -> TimerProgress {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct TimerCheckpointFile {
     pub(super) java: TimerCheckpoint,
-    /// The timer log is made of the records that begin below this.
+    /// The timer log was built from records that start below this commit log position.
     pub(super) position: PhysicalOffset,
-    /// The oldest unit that is not done with.
+    /// Position of the oldest timer log unit that is not done.
     pub(super) oldest: TimerLogOffset,
-    /// `mappedFileSizeTimerLog` and `timerPrecisionMs` of the timer log; zeros when that is not to be used.
+    /// `mappedFileSizeTimerLog` and `timerPrecisionMs` of the timer log; zeros if the timer log must be rebuilt.
     pub(super) format: [i64; 2],
     pub(super) external: TimerProgress,
     /// The checksum of the snapshot that belongs to this timer log.
@@ -159,7 +161,7 @@ impl TimerCheckpointFile {
         disk.create_dir(&dir).and_then(|()| disk.replace(&path, &bytes, None)).map_err(Error::io("write", &path))
     }
 
-    /// What holds when the timer log is to be made anew.
+    /// Returns the checkpoint to use when the timer log has to be rebuilt.
     pub(super) fn without_log(mut self, shared: &Shared) -> TimerCheckpointFile {
         let end = shared.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default();
         self.external.limit(end);
@@ -173,11 +175,12 @@ impl TimerCheckpointFile {
         }
     }
 
-    /// The answer to code 60 of a broker whose timer topic begins with `first`. Brokers of ours learn the rest from the log, and only
-    /// together with the messages.
+    /// Encodes the response to request code 60 for a broker whose timer topic starts at `min_offset`. It carries only
+    /// external progress: mqcontainer brokers learn the rest from the commit log, together with the delivered messages.
     pub(super) fn encode_response(&self, min_offset: QueueOffset) -> Vec<u8> {
         let mut java = self.java;
-        // A Java master knows no exceptions. With a version below its own it goes on where it was.
+        // A Java master cannot represent delivery gaps. A version below its own makes it ignore this checkpoint and
+        // continue where it was.
         if self.exceptions.has_gaps() {
             java.version.state_version = -1;
         }
@@ -185,10 +188,12 @@ impl TimerCheckpointFile {
     }
 }
 
-/// The commit log ends at `end`, after a cut or a recovery: a timer log that is made of more is given up.
+/// Invalidates the timer log if it was built from records beyond `end`, the end of the commit log after a truncation or
+/// recovery.
 pub(in crate::store) fn truncate(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
     let checkpoint = TimerCheckpointFile::load(shared, disk)?;
-    // An import brings Java's checkpoint without the timer log, and Java must not believe it then.
+    // An import copies Java's checkpoint without the timer log. Reset it, so that a Java broker does not trust it
+    // later.
     let is_imported = checkpoint.external != TimerProgress::default()
         && !disk.exists(&shared.options.store.root.join(timer_log::DIR_NAME));
     if checkpoint.position > end || is_imported { checkpoint.without_log(shared).save(shared, disk) } else { Ok(()) }

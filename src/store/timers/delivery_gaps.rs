@@ -1,4 +1,5 @@
-//! What a wheel remembers beside its progress, because Java knows only a time up to which all is delivered. Pure.
+//! Exceptions to the wheel's delivery progress. They are tracked for Java brokers, which know only a single time up to
+//! which everything is delivered. This module does no I/O.
 
 use std::ops::Range;
 
@@ -7,26 +8,27 @@ use bytes::{Buf, BufMut};
 use super::progress::TimerProgress;
 use crate::protocol::ids::Millis;
 
-/// The end of `config/timercheck`. Times are those of slots.
+/// The last section of `config/timercheck`. All ranges are ranges of slot times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ProgressExceptions {
-    /// Here the master may have timers that are not in this copy of its log.
+    /// Slots in which the master may have timers that this replica lacks.
     pub(super) not_replicated: Range<Millis>,
-    /// Here this slave has left timers of POP to its master.
+    /// Slots in which this slave has left POP timers to its master.
     pub(super) left_to_master: Range<Millis>,
-    /// Here Java has rolled timers, so that several units stand for one.
+    /// Slots with timers that Java has rolled (appended again), so that one timer has several units.
     pub(super) rolled: Range<Millis>,
-    /// How far it had come as a slave, when it began to lead and went back for what it had left.
+    /// The progress that this broker had made as a slave when it became leader and went back for the timers it had
+    /// skipped.
     pub(super) escaped: TimerProgress,
 }
 
 impl ProgressExceptions {
-    /// Whether a Java master that went on where this slave is would lose timers.
+    /// Returns whether a Java master that continued from this slave's progress would lose timers.
     pub(super) fn has_gaps(&self) -> bool {
         !self.not_replicated.is_empty() || !self.left_to_master.is_empty()
     }
 
-    /// Java has delivered the slots before this time by itself.
+    /// Removes the slots before `before` from the gaps, because a Java master has delivered them itself.
     pub(super) fn close_gaps(&mut self, before: Millis) {
         for gap in [&mut self.not_replicated, &mut self.left_to_master] {
             gap.start = gap.start.max(before);
@@ -44,7 +46,7 @@ impl ProgressExceptions {
         bytes
     }
 
-    /// None when they are damaged, or the file is of a release without them.
+    /// Returns `None` if the data is corrupt or the file was written by a release without this section.
     pub(super) fn decode(bytes: &[u8]) -> Option<ProgressExceptions> {
         let mut fields = bytes;
         let mut slots = || Some(Millis(fields.try_get_i64().ok()?)..Millis(fields.try_get_i64().ok()?));
@@ -61,7 +63,7 @@ impl ProgressExceptions {
     }
 }
 
-/// Widens `slots` to hold one more.
+/// Extends the range `slots` to include `slot`.
 pub(super) fn extend_range(slots: &mut Range<Millis>, slot: Millis) {
     *slots = if slots.is_empty() { slot..slot.plus(1) } else { slots.start.min(slot)..slots.end.max(slot.plus(1)) };
 }

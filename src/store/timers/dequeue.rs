@@ -1,7 +1,8 @@
-//! What is to be delivered next.
+//! Selection of the next timers to deliver.
 //!
-//! Timers come in the order of their ticks, and within one in the order in which they were sent. Only a burst is passed by later ticks, and gets what
-//! room they leave. Nothing counts as done before the log says so: a [`DueBatch`] that is not appended is simply made again.
+//! Timers are delivered in tick order, and within a tick in send order. The exception is a burst (a very large slot):
+//! later ticks overtake it, and it gets the batch capacity that they leave. A timer is done only once the commit log
+//! records that, so a [`DueBatch`] that is not appended is simply built again.
 
 use std::collections::{HashMap, HashSet};
 
@@ -19,55 +20,56 @@ use crate::store::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::recovery::corruption;
 
-/// Timers and bytes that the owner appends in one turn, beside the sends.
+/// Maximum number of timers, and of bytes, that the broker appends in one turn in addition to sends.
 const APPENDS_MAX: usize = 512;
 const BYTES_MAX: usize = 512 << 10;
-/// Timers that are on their way to other masters at a time.
+/// Maximum number of timers being escaped to other masters at a time.
 const ESCAPES_MAX: usize = 32;
 /// A slot with more units is a burst.
 const BURST_UNITS: i32 = 4_096;
-/// So many ticks of bursts may be passed; each makes the record of progress longer.
+/// Maximum number of burst ticks that may be overtaken. Each one makes the progress record longer.
 const BURSTS_MAX: usize = 16;
 
-/// How the owner delivers timers.
+/// The way in which the broker delivers due timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// It appends them, and their progress behind them.
+    /// The broker appends the messages to its own log, followed by a progress record.
     Append,
-    /// It is a slave: other masters store them, and then the store hears of it.
+    /// The broker is a slave. It sends the messages to other masters and then reports the progress to the store.
     Escape,
 }
 
-/// Timers to deliver.
+/// A batch of timers to deliver.
 #[derive(Debug)]
 pub struct DueBatch {
-    /// How.
+    /// The delivery mode for which the batch was built.
     pub delivery: Delivery,
-    /// In their order; none when there is only progress.
+    /// The timers in delivery order; empty if the batch only records progress.
     pub timers: Vec<DueTimer>,
-    /// What is done without them.
+    /// The progress before this batch.
     pub progress_before: TimerProgress,
-    /// What is done once they are.
+    /// The progress once this batch is delivered.
     pub progress: TimerProgress,
-    /// Timers were passed over, now or earlier, which are damaged in this copy of the log.
+    /// Whether timers were skipped, now or earlier, because they are corrupt in this replica.
     pub has_lost_timers: bool,
-    /// The end of the topic of progress when they were chosen.
+    /// The max offset of the progress topic when the batch was built.
     pub(super) progress_topic_end: QueueOffset,
 }
 
-/// One of them.
+/// One timer of a [`DueBatch`].
 #[derive(Debug)]
 pub struct DueTimer {
-    /// As it stands in the timer topic.
+    /// The record as stored in the timer topic.
     pub record: Bytes,
-    /// It is only to be appended to that topic again: its time is far away, or its file is to go.
+    /// Whether to append the record to the timer topic again instead of delivering it, because it is due beyond the
+    /// wheel's span or its log file is about to be deleted.
     pub should_requeue: bool,
 }
 
-/// A [`DueBatch`] in the making.
+/// A [`DueBatch`] under construction.
 struct BatchBuilder {
     due: DueBatch,
-    /// Whether any unit was taken, if only to pass it over.
+    /// Whether any unit was consumed, even if it was only skipped.
     has_progressed: bool,
     timers_left: usize,
     bytes_left: usize,
@@ -86,17 +88,18 @@ impl BatchBuilder {
     }
 }
 
-/// A tick whose chain is gone through, newest unit first, before its oldest timer can be delivered.
+/// Scan state of a tick. Its chain links from newest to oldest, so it must be scanned completely before the oldest
+/// timer can be delivered.
 pub(super) struct TickScan {
     tick: Tick,
-    /// Where that goes on.
+    /// The next unit to scan; `None` once the scan is complete.
     next: Option<TimerLogOffset>,
-    /// Timers that were met, and the place of one in [`APPENDS_MAX`] of them.
+    /// Number of pending timers found. `bookmarks` holds the position of one in every [`APPENDS_MAX`] of them.
     timers_seen: usize,
     bookmarks: Vec<(TimerLogOffset, QueueOffset)>,
     /// Keys of the recalls in the slot.
     recalled: HashSet<String>,
-    /// Of each message that Java has rolled, the newest record.
+    /// Queue offset of the newest record of each message that Java has rolled.
     rolled: HashMap<(String, Millis), QueueOffset>,
 }
 
@@ -112,7 +115,7 @@ impl TickScan {
         }
     }
 
-    /// Remembers what a record says of others.
+    /// Notes which other records a recall or a rolled record cancels.
     fn track_cancellations(&mut self, record: &[u8]) {
         let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return };
         let properties = timer::Properties::parse(record.properties);
@@ -125,7 +128,7 @@ impl TickScan {
         }
     }
 
-    /// Whether a timer is recalled, or another record stands for it.
+    /// Returns whether a timer was recalled or replaced by a rolled record.
     fn cancels(&self, record: &[u8]) -> bool {
         if self.recalled.is_empty() && self.rolled.is_empty() {
             return false;
@@ -141,7 +144,7 @@ impl TickScan {
 }
 
 impl Wheel {
-    /// The next timers that are due at `now`, or that retention waits for.
+    /// Returns the next batch of timers that are due at `now` or that retention needs copied forward.
     pub(super) fn next_due_batch(&mut self, now: Millis, delivery: Delivery) -> Result<Option<DueBatch>, Error> {
         let Some(horizon) = self.horizon else { return Ok(None) };
         let appends = delivery == Delivery::Append;
@@ -161,11 +164,11 @@ impl Wheel {
             },
             has_progressed: appends && self.has_unlogged(),
             timers_left: if appends { APPENDS_MAX } else { ESCAPES_MAX },
-            // Half, since other appends may come before the batch.
+            // Use only half of the space, since other appends may come before the batch.
             bytes_left: if available_bytes == 0 { BYTES_MAX } else { (available_bytes / 2).clamp(1, BYTES_MAX) },
             units_left: STEP_UNITS,
         };
-        // Without room for deliveries the owner only takes a batch of copies.
+        // Without space for deliveries, the broker accepts only a batch of copies.
         if let Some(before) = self.view.expiring_before().filter(|_| available_bytes == 0) {
             self.take_expiring(before, &mut builder)?;
             if builder.has_progressed {
@@ -182,7 +185,7 @@ impl Wheel {
         Ok(builder.has_progressed.then_some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.due }))
     }
 
-    /// Forgets the ticks that were delivered as far as they were gone through, here or by another broker.
+    /// Drops the scans whose timers have all been delivered, here or by another broker.
     pub(super) fn drop_finished_scans(&mut self) {
         self.open.retain(|scan| match scan.bookmarks.first() {
             Some((_, newest)) => !self.done.covers(scan.tick, *newest),
@@ -190,7 +193,7 @@ impl Wheel {
         });
     }
 
-    /// Takes ticks as long as there is room. Returns the bursts that were passed.
+    /// Adds due ticks until the batch is full. Returns the bursts that were skipped.
     fn take_ticks(&mut self, now: Millis, builder: &mut BatchBuilder) -> Result<Vec<(Tick, Slot)>, Error> {
         let (mut bursts, mut finished) = (Vec::new(), Tick::ALL.start..Tick::ALL.start);
         while bursts.len() < BURSTS_MAX
@@ -210,7 +213,7 @@ impl Wheel {
             }
             finished.end = tick.next();
             builder.due.progress.raise(finished.clone(), self.indexed);
-            // A recall that goes on waiting must be back in the wheel before the slot of its timer is opened.
+            // A requeued recall must be back in the wheel before the slot of its timer is scanned.
             if builder.due.timers.iter().any(|timer| timer.should_requeue) {
                 break;
             }
@@ -268,7 +271,7 @@ impl Wheel {
         Ok(())
     }
 
-    /// The timers of a tick from a mark back to the last that is done with, newest first.
+    /// Returns the tick's units from `bookmark` back to queue offset `below`, newest first.
     fn read_chain_segment(
         &mut self,
         tick: Tick,
@@ -287,7 +290,8 @@ impl Wheel {
         Ok(units)
     }
 
-    /// Takes the oldest timers and recalls, whatever their time, whose records lie before a position.
+    /// Adds the oldest timers and recalls whose records lie before `before` for requeueing, regardless of their due
+    /// time.
     fn take_expiring(&mut self, before: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
         let (mut position, mut below) = (self.oldest, QueueOffset(0));
         while position < self.log.end() && !builder.is_full() && builder.units_left > 0 {
@@ -308,10 +312,12 @@ impl Wheel {
         Ok(())
     }
 
-    /// Keeps Java from the timers of a slot that it has rolled: in its own wheel only the newest record of each had a unit there.
+    /// Marks the superseded records of rolled timers in a slot as done, so that a Java broker does not deliver them. In
+    /// Java's own wheel, only the newest record of each had a unit in the slot.
     pub(super) fn mark_replaced(&mut self, time: Millis, slot: Slot) -> Result<(), Error> {
         let mut scan = TickScan::new(Tick::new(time, false), slot);
-        // Twice, since an earlier record that was copied forward stands behind the one that replaces it.
+        // Two passes are needed, because an earlier record that was copied forward comes after the one that replaces
+        // it.
         for is_marking_pass in [false, true] {
             let mut next = Some(slot.last).filter(|last| *last >= self.log.start());
             while let Some(position) = next {
@@ -333,7 +339,8 @@ impl Wheel {
         Ok(())
     }
 
-    /// The record of a timer, unless it is another broker's to deliver. What POP keeps in timers speaks of this broker's queues and never escapes.
+    /// Returns the record of a timer, unless another broker is responsible for delivering it. POP timers refer to this
+    /// broker's queues and are never escaped.
     fn deliverable_record(&mut self, unit: &TimerUnit, delivery: Delivery) -> Result<Option<Bytes>, Error> {
         let is_local_only = |record: &[u8]| {
             let topic =
@@ -356,7 +363,7 @@ impl Wheel {
             read => read.ok().flatten().filter(|record| corruption::is_readable(record, unit.physical, true)),
         };
         if record.is_none() && !self.done.covers(unit.tick, unit.offset) {
-            tracing::error!(position = %unit.physical, "the record of a timer is damaged or deleted");
+            tracing::error!(position = %unit.physical, "the record of a timer message is corrupt or deleted; skipping it");
             self.has_lost_timers = true;
         }
         Ok(record)

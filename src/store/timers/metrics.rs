@@ -1,4 +1,4 @@
-//! What the wheel shows of itself.
+//! Metrics and delivery state that the timer wheel publishes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -10,57 +10,57 @@ use crate::protocol::ids::{Millis, Now};
 use crate::protocol::java_hash;
 use crate::store::read::view::View;
 
-/// Timers are counted by how soon they are due: between one of these and the one before it (Java: `TimerMetrics.timerDist`).
+/// Upper bounds of the buckets that count timers by the time until they are due (Java: `TimerMetrics.timerDist`).
 pub const DUE_BOUNDS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3_600, 14_400, 28_800, 86_400];
-/// Upper bounds by which the delays of timers are counted.
+/// Upper bounds of the histogram buckets for timer delays.
 pub const DELAY_BOUNDS_SECONDS: [u64; 6] = [60, 600, 3_600, 43_200, 86_400, 259_200];
-/// Of more topics, those in which nothing waits are forgotten.
+/// Above this number of topics, those without waiting timers are dropped from the metrics.
 const TOPICS_MAX: usize = 4_096;
 
-/// The timers of a topic, or of all.
+/// Timer counts for one topic or for all topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicTimers {
-    /// Those that wait, less the recalls that do.
+    /// Number of waiting timers minus waiting recalls.
     pub waiting: i64,
-    /// Records that have entered the wheel since the start.
+    /// Number of records that have entered the wheel since the broker started.
     pub enqueued: u64,
-    /// Those that have left it.
+    /// Number of records that have left the wheel since the broker started.
     pub dequeued: u64,
-    /// For how long those that entered were to wait, by [`DELAY_BOUNDS_SECONDS`].
+    /// Histogram of the delays of enqueued timers, bucketed by [`DELAY_BOUNDS_SECONDS`].
     pub delays: [u64; DELAY_BOUNDS_SECONDS.len() + 1],
-    /// The sum of that, in seconds.
+    /// Sum of the delays of enqueued timers, in seconds.
     pub delays_sum: u64,
 }
 
-/// The wheel when it was last saved, or looked at.
+/// The most recent sample of the timer wheel's metrics.
 #[derive(Clone, Debug, Default)]
 pub struct WheelMetrics {
-    /// When that was.
+    /// The time of the sample.
     pub sampled_at: Now,
-    /// Of all topics.
+    /// Totals over all topics.
     pub all: TopicTimers,
-    /// By the hash of the topic, which is all that a unit says of it.
+    /// Counts by topic hash, since a timer log unit stores only the hash.
     topics: BTreeMap<i32, TopicTimers>,
-    /// By [`DUE_BOUNDS_SECONDS`].
+    /// Number of waiting timers per bucket of [`DUE_BOUNDS_SECONDS`].
     pub due_within: [i64; DUE_BOUNDS_SECONDS.len()],
-    /// Records a second that have entered the wheel since the look before.
+    /// Records per second that entered the wheel since the previous sample.
     pub enqueue_rate: u64,
-    /// Those that have left it.
+    /// Records per second that left the wheel since the previous sample.
     pub dequeue_rate: u64,
-    /// Records that are not indexed.
+    /// Number of timer topic records that are not yet indexed.
     pub enqueue_lag: i64,
-    /// For how long the oldest of them has been stored, at most.
+    /// Upper bound for the age of the oldest record that is not yet indexed.
     pub enqueue_lag_millis: i64,
-    /// For how long the oldest timer has been due.
+    /// Time by which the oldest undelivered timer is overdue.
     pub dequeue_lag_millis: i64,
     /// Slots above `timerCongestNumEachSlot`, in order.
     pub congested: Vec<Millis>,
-    /// The answer to code 60.
+    /// The encoded response to request code 60 (timer checkpoint).
     pub checkpoint: Vec<u8>,
 }
 
 impl WheelMetrics {
-    /// Those of these topics that have had timers.
+    /// Returns the counts of those `topics` that have had timers.
     pub fn for_topics<'t>(
         &self,
         topics: impl Iterator<Item = &'t Arc<str>>,
@@ -71,12 +71,12 @@ impl WheelMetrics {
         })
     }
 
-    /// Timers that wait, by the hash of their topic.
+    /// Returns the number of waiting timers per topic hash.
     pub(super) fn waiting(&self) -> Vec<(i32, i64)> {
         self.topics.iter().map(|(topic, timers)| (*topic, timers.waiting)).filter(|(_, count)| *count != 0).collect()
     }
 
-    /// Those waited before the start.
+    /// Restores the waiting counts from a snapshot.
     pub(super) fn restore(&mut self, waiting: &[(i32, i64)]) {
         for (topic, count) in waiting {
             self.all.waiting += count;
@@ -84,7 +84,7 @@ impl WheelMetrics {
         }
     }
 
-    /// A unit is in the wheel; `is_new` when it was not before the start.
+    /// Counts a unit added to the wheel. `is_new` is false for a unit reloaded from the timer log at startup.
     pub(super) fn on_enqueued(&mut self, unit: &TimerUnit, is_new: bool) {
         for timers in [&mut self.all, self.topics.entry(unit.topic_hash).or_default()] {
             timers.waiting += weight(unit);
@@ -104,7 +104,7 @@ impl WheelMetrics {
         }
     }
 
-    /// Adds what follows from the slots, and shows all of it to readers.
+    /// Computes the rates and the per-slot metrics, and publishes a copy to readers.
     pub(super) fn publish(&mut self, view: &View, now: Now, slots: &Slots, slot_max: i32) {
         if let Some(before) = view.timer_metrics() {
             let millis = now.steady.since(before.sampled_at.steady).unsigned_abs().max(1);
@@ -132,7 +132,7 @@ fn weight(unit: &TimerUnit) -> i64 {
     if unit.is_recall { -1 } else { 1 }
 }
 
-/// What readers see of the wheel.
+/// The wheel state that readers can access through a `View`.
 #[derive(Default)]
 pub(in crate::store) struct PublishedTimerState {
     metrics: Mutex<Option<Arc<WheelMetrics>>>,
@@ -146,19 +146,20 @@ impl PublishedTimerState {
 }
 
 impl View {
-    /// The timers up to this time can be read in their topics, but for those of the last moments that the wheel has not seen yet.
+    /// Returns the time up to which due timers are readable in their target topics, except for very recent ones that
+    /// the wheel has not indexed yet.
     #[must_use]
     pub fn timers_delivered_until(&self) -> Millis {
         Millis(self.shared.timers.delivered_until.load(Ordering::Acquire))
     }
 
-    /// Whether timers wait, or the wheel has not looked yet.
+    /// Returns whether timers are waiting. Also returns `true` until the wheel has first checked.
     #[must_use]
     pub fn has_timers(&self) -> bool {
         self.timers_delivered_until() < Millis(i64::MAX)
     }
 
-    /// The figures of the timer wheel; none while there is no wheel.
+    /// Returns the timer wheel's metrics, or `None` while there is no wheel.
     #[must_use]
     pub fn timer_metrics(&self) -> Option<Arc<WheelMetrics>> {
         self.shared.timers.metrics.lock().unwrap_or_else(PoisonError::into_inner).clone()

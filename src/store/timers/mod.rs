@@ -1,20 +1,25 @@
-//! The timer wheel: an index of the timer topic by time (Java: `TimerMessageStore`).
+//! The timer wheel: an index of the timer topic by delivery time (Java: `TimerMessageStore`).
 //!
 //! ```text
-//! rmq_sys_wheel_timer --index--> timerlog/: one unit a timer, chained by slot <-- slots: the newest unit of each (memory; timerwheel)
-//!                                    '--what is due--> Due --the owner appends, in one write--> messages in their topics
-//! rmq_sys_timer_progress <--------------------------------------------------------------------- what is done with that
+//! rmq_sys_wheel_timer --index--> timerlog/: one unit per timer, chained by slot <-- slots (in memory; file timerwheel)
+//!                                    '--> DueBatch --the broker appends, in one write--> messages in their topics
+//!                                                                                   '--> rmq_sys_timer_progress
 //! ```
 //!
-//! The log is the truth, of the timers and of what became of them. Every copy of it makes its own wheel, so whoever leads next, or this broker after
-//! a crash, goes on exactly where its log ends (partial_batch.rs). Only what was delivered without such a record, by Java or by a slave that acts for its master, is
-//! *heard* and kept in `config/timercheck`, until a leader has written it into the log.
+//! The commit log is the source of truth for both the timers and their delivery. Every replica builds its own wheel, so
+//! the next leader, or this broker after a crash, continues exactly where its log ends (`partial_batch.rs`). Deliveries
+//! without a progress record, made by a Java broker or by a slave as acting master, are called external progress. They
+//! are kept in `config/timercheck` until a leader has written them to the log.
 //!
-//! The files are Java's, and Java goes on with them. Those that Java has written to are made anew from the log. All work is done by one job at a time,
-//! in bounded steps; memory and the time of a start (snapshot.rs) grow with the slots that are in use, not with the timers.
+//! The files use Java's format, so a Java broker can take them over. Files that a Java broker has modified are rebuilt
+//! from the log. All work is done by one job at a time, in bounded steps. Memory use and startup time (`snapshot.rs`)
+//! grow with the number of slots in use, not with the number of timers.
 //!
-//! Invariants: no timer is handed out before its time, nor before all that was taken by then is indexed, since that may recall it; progress
-//! stands behind the messages that it speaks of; the checkpoint speaks only of a log that is durable; a store without timers has no wheel.
+//! Invariants:
+//! - No timer is delivered early, or before all records accepted by its due time are indexed, since one may recall it.
+//! - A progress record follows the messages that it covers.
+//! - The checkpoint refers only to durable parts of the commit log.
+//! - A store without timers has no wheel.
 
 mod checkpoint;
 mod delivery_gaps;

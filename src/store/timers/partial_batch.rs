@@ -1,11 +1,13 @@
-//! A batch of which the log has only the beginning: the power went, the disk filled up, or the next leader had not copied all of it.
+//! Recovery of a timer batch that is only partly in the log, after a power loss, a full disk, or a failover to a leader
+//! that had not replicated all of it.
 //!
 //! ```text
-//! progress so far, flag OPENS_BATCH | message | message | ... | progress with them
-//!                                        '--PREPARED_TRANSACTION_OFFSET: -1 - the position of its timer
+//! previous progress, BATCH_START_FLAG | message | message | ... | new progress
+//!                                         '--PREPARED_TRANSACTION_OFFSET: -1 - the position of its timer
 //! ```
 //!
-//! No client can set that field. When the last record of progress opens a batch, the messages behind it say how far it came.
+//! No client can set that field. If the last progress record opens a batch, the messages after it show which timers
+//! were delivered.
 
 use std::ops::ControlFlow;
 
@@ -18,17 +20,18 @@ use crate::store::ReadMode;
 use crate::store::commit_log::iter::walk;
 use crate::store::error::{Error, ReadError};
 
-/// The user's flag of a record of progress that stands before messages.
+/// Value of the message `flag` field that marks a progress record as the start of a batch.
 pub const BATCH_START_FLAG: i32 = 1;
 
-/// What a message says of the timer at this position, and the other way round. It is negative, so no half message has it.
+/// Converts a timer's log position to the backlink stored in its delivered message, and vice versa. A backlink is
+/// negative, so it cannot be mistaken for a half message position.
 #[must_use]
 pub fn timer_backlink(position: PhysicalOffset) -> PhysicalOffset {
     PhysicalOffset(!position.0)
 }
 
 impl Wheel {
-    /// Counts the timers of a torn batch as done.
+    /// Marks the delivered timers of a partly written batch as done.
     pub(super) fn recover_torn_batch(&mut self) -> Result<(), Error> {
         let Some(batch_start) = self.open_batch else { return Ok(()) };
         let mut timers = Vec::new();
@@ -46,9 +49,9 @@ impl Wheel {
                 Err(ReadError::Failed(error)) => return Err(error),
                 read => read.ok().flatten().unwrap_or_default(),
             };
-            // The copy of a delayed message names its original in the same field.
+            // Check the topic, because the copy of a delay level message links to its original in the same field.
             let record = RecordView::parse(&record, BodyCrc::Trust).ok().filter(|record| record.topic == WHEEL_TIMER);
-            // Those of a tick are taken in their order.
+            // Timers of a tick are delivered in order, so all earlier ones are done too.
             if let Some(unit) = record.and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
             {
                 self.done.raise(unit.tick..unit.tick.next(), unit.offset + 1);

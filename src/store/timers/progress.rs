@@ -1,4 +1,5 @@
-//! Which timers are done with: delivered, recalled or copied forward. Pure.
+//! Timer progress: the set of timers that are done, meaning delivered, recalled or copied forward. This module does no
+//! I/O.
 //!
 //! ```text
 //! queue offset  |#########     ####
@@ -7,14 +8,15 @@
 //!               '---------^burst-----^now---> tick
 //! ```
 //!
-//! A time alone would not do: a timer may reach the wheel after its slot was delivered, or after the clock was set back. The same value means the same
-//! on every copy of the log, and two are merged without knowing which is newer.
+//! A single timestamp would not be enough, because a timer may reach the wheel after its slot was delivered, or after
+//! the clock was set back. A progress value has the same meaning on every replica, and two values can be merged without
+//! knowing which is newer.
 
 use std::ops::Range;
 
 use crate::protocol::ids::{Millis, QueueOffset};
 
-/// One half of a slot. Each is delivered when it is over, so that no timer is a whole slot late.
+/// One half of a slot's time span. Each half is delivered when it ends, so that no timer is a whole slot late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tick(i64);
 
@@ -37,16 +39,17 @@ impl Tick {
         Tick(self.0 + 1)
     }
 
-    /// When the time of all its timers has come.
+    /// Returns the time at which all timers of the tick are due.
     pub(super) fn due_time(self, precision_millis: i64) -> Millis {
         self.slot().plus(if self.is_late() { precision_millis } else { precision_millis / 2 })
     }
 }
 
-/// For each tick, the place in the timer topic below which its timers are done with.
+/// For each tick, the queue offset in the timer topic below which its timers are done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimerProgress {
-    /// The place from each tick on, in their order; 0 before the first. Neighbours differ.
+    /// A step function sorted by tick: each offset applies from its tick on, and 0 applies before the first. Adjacent
+    /// offsets differ.
     steps: Vec<(Tick, QueueOffset)>,
 }
 
@@ -60,14 +63,14 @@ impl TimerProgress {
         offset < self.done_below(tick)
     }
 
-    /// The timers of these ticks are done with below a place.
+    /// Marks the timers of `ticks` with queue offsets less than `below` as done.
     pub(super) fn raise(&mut self, ticks: Range<Tick>, below: QueueOffset) {
         if !ticks.is_empty() {
             self.merge(&TimerProgress { steps: vec![(ticks.start, below), (ticks.end, QueueOffset(0))] });
         }
     }
 
-    /// Done is what either says.
+    /// Adds all timers that are done in `other`.
     pub(super) fn merge(&mut self, other: &TimerProgress) {
         let mut ticks: Vec<Tick> = self.steps.iter().chain(&other.steps).map(|(from, _)| *from).collect();
         ticks.sort_unstable();
@@ -75,18 +78,18 @@ impl TimerProgress {
         self.coalesce();
     }
 
-    /// Whether `other` has nothing to add.
+    /// Returns whether every timer that is done in `other` is also done here.
     pub(super) fn includes(&self, other: &TimerProgress) -> bool {
         self.steps.iter().chain(&other.steps).all(|(tick, _)| self.done_below(*tick) >= other.done_below(*tick))
     }
 
-    /// The timer topic ends here: later places will be those of other timers.
+    /// Caps all offsets at `end`, the end of the timer topic, because higher offsets will be assigned to new timers.
     pub(super) fn limit(&mut self, end: QueueOffset) {
         self.steps.iter_mut().for_each(|(_, below)| *below = end.min(*below));
         self.coalesce();
     }
 
-    /// Nothing is done with from this tick on.
+    /// Marks all timers from `tick` on as not done.
     pub(super) fn clear_from(&mut self, tick: Tick) {
         self.steps.retain(|(from, _)| *from < tick);
         self.steps.push((tick, QueueOffset(0)));
@@ -98,13 +101,13 @@ impl TimerProgress {
         self.steps.retain(|(_, below)| std::mem::replace(&mut before, *below) != *below);
     }
 
-    /// The body of its record: tick and place of each step, 64 bits each.
+    /// Encodes the body of a progress record: the tick and queue offset of each step, 64 bits each.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         self.steps.iter().flat_map(|(from, below)| [from.0, below.0]).flat_map(i64::to_be_bytes).collect()
     }
 
-    /// Reads that; none when it is of another form.
+    /// Decodes the body of a progress record. Returns `None` if it is malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<TimerProgress> {
         let step =

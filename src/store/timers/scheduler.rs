@@ -1,4 +1,5 @@
-//! When the wheel takes a step. It travels with its job, so nothing of it is locked; the store's owner keeps what it said last.
+//! Scheduling of the timer wheel's steps. The wheel is moved into each job, so it needs no locks. The store keeps the
+//! status from the last step.
 
 use super::checkpoint::ExternalProgress;
 use super::dequeue::{Delivery, DueBatch};
@@ -11,12 +12,12 @@ use crate::store::error::Error;
 use crate::store::shared::Shared;
 use crate::store::{Arrival, Event, Store, View};
 
-/// New records gather for so long before they are indexed.
+/// New records accumulate for this long before they are indexed.
 const BATCH_DELAY_MILLIS: i64 = 50;
 /// The pause after a step that found the disk full.
 const RETRY_MILLIS: i64 = 1_000;
 
-/// What the store knows of its wheel between two steps.
+/// The store's view of the timer wheel between steps.
 #[derive(Default)]
 pub(in crate::store) struct TimerScheduler {
     /// Whether the log has timers.
@@ -24,20 +25,20 @@ pub(in crate::store) struct TimerScheduler {
     pub(in crate::store) is_running: bool,
     wheel: Option<Box<Wheel>>,
     status: WheelStatus,
-    /// Something has come since the last step began.
+    /// Whether timer or progress records have arrived since the last step began.
     has_new_records: bool,
     is_corrupt: bool,
     external: Option<ExternalProgress>,
-    /// The step that runs has something to hear.
+    /// Whether the running step is applying external progress.
     is_applying_external: bool,
     delivery: Option<Delivery>,
-    /// Both clocks at the last look.
+    /// The wall and monotonic time of the last `wheel_work` call.
     now: Now,
     step_started_at: Moment,
     not_before: Moment,
 }
 
-/// What a wheel has before it.
+/// The wheel's upcoming work and retention pin, as of its last step.
 #[derive(Clone, Copy, Default)]
 struct WheelStatus {
     next_maintenance: Option<Moment>,
@@ -56,7 +57,7 @@ impl TimerScheduler {
     }
 }
 
-/// The job of the wheel.
+/// A job that runs one step of the timer wheel.
 pub(in crate::store) struct TimerStep {
     view: View,
     options: Timers,
@@ -67,7 +68,7 @@ pub(in crate::store) struct TimerStep {
     delivery: Option<Delivery>,
 }
 
-/// Its result.
+/// The result of a `TimerStep`, which also hands the wheel back.
 pub(in crate::store) struct TimerStepResult {
     step: TimerStep,
     result: Result<(WheelStatus, Option<DueBatch>), Error>,
@@ -116,31 +117,32 @@ impl TimerStep {
         Ok((status, due))
     }
 
-    /// The last step. What it cannot do the next start does.
+    /// Runs the final step at shutdown. If it fails, the next start catches up from the log.
     pub(in crate::store) fn close(mut self, disk: &dyn Disk) {
         let step_result = self.try_run(disk);
         let closed = step_result.and_then(|_| self.wheel.map_or(Ok(()), |mut wheel| wheel.close(disk, self.now.wall)));
         if let Err(error) = closed {
-            tracing::warn!(%error, "the timer wheel is not saved; the next start makes up for that from the log");
+            tracing::warn!(%error, "cannot save the timer wheel; the next start restores it from the commit log");
         }
     }
 }
 
 impl Store {
-    /// Whether, and how, the owner would deliver timers now. They come as [`Event::TimersDue`]; it asks for the next ones when the progress of
-    /// those is dispatched, or heard.
+    /// Sets how the broker can deliver timers now; `None` pauses delivery. Batches arrive as [`Event::TimersDue`]. The
+    /// broker requests the next batch once the progress of the previous one is dispatched or reported as external
+    /// progress.
     pub fn deliver_timers(&mut self, delivery: Option<Delivery>) {
         self.timers.delivery = delivery.filter(|_| !self.stopping);
     }
 
-    /// Timers were delivered elsewhere.
+    /// Records timers that were delivered without a progress record in this log.
     pub fn add_external_timer_progress(&mut self, external: &ExternalProgress) {
         if self.timers.is_active {
             self.timers.external.get_or_insert_default().merge(external);
         }
     }
 
-    /// Whether the wheel's checkpoint still lacks some of those.
+    /// Returns whether some external progress is not yet in the wheel's checkpoint.
     #[must_use]
     pub fn has_unsaved_timer_progress(&self) -> bool {
         self.timers.external.is_some() || self.timers.is_applying_external
@@ -175,7 +177,7 @@ impl Store {
         deadlines.into_iter().flatten().min().map(|at| at.max(self.timers.not_before))
     }
 
-    /// The step to take now.
+    /// Returns the next wheel step if one is due.
     pub(in crate::store) fn wheel_work(&mut self, now: Now) -> Option<Box<TimerStep>> {
         self.timers.now = now;
         self.wheel_deadline().filter(|at| *at <= now.steady)?;
@@ -205,7 +207,7 @@ impl Store {
         match result {
             Ok((status, due)) => {
                 timers.status = status;
-                // Somebody else may have delivered while the job ran.
+                // Discard a stale batch: another broker may have delivered its timers while the job ran.
                 let basis = step.view.queue_range(TIMER_PROGRESS, QueueId(0)).max;
                 let is_current = |due: &DueBatch| {
                     due.progress_topic_end == basis
@@ -215,11 +217,11 @@ impl Store {
                 events.extend(due.filter(is_current).map(Event::TimersDue));
             }
             Err(error @ Error::TimerLogCorrupt { .. }) => {
-                tracing::warn!(%error, "the timer wheel is made anew from the log");
+                tracing::warn!(%error, "rebuilding the timer wheel from the commit log");
                 (timers.wheel, timers.is_corrupt, timers.has_new_records) = (None, true, true);
             }
             Err(error) if error.is_disk_full() => {
-                tracing::warn!(%error, "timers wait for space");
+                tracing::warn!(%error, "the disk is full; timer messages are delayed until space is freed");
                 (timers.has_new_records, timers.not_before) = (true, timers.now.steady.plus(RETRY_MILLIS));
             }
             Err(error) => self.fail(error, events),

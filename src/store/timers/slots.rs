@@ -1,7 +1,8 @@
-//! The slots that are in use, and the file `timerwheel` (Java: `TimerWheel`).
+//! The timer wheel's slots in use, and the file `timerwheel` (Java: `TimerWheel`).
 //!
-//! The file is written for Java and never read: it says less than `snapshot.rs`. Java mends it from the last two files of the timer log, so it
-//! is enough to write it when one of them is full, and at a stop.
+//! The file is written only for Java brokers and never read here, since the snapshot (`snapshot.rs`) holds more
+//! information. Java repairs it from the last two timer log files, so it is enough to write it when a timer log file
+//! fills up and at shutdown.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,19 +18,19 @@ use crate::store::error::Error;
 const FILE_NAME: &str = "timerwheel";
 const FILE_SLOTS: i64 = 2 * SPAN_SLOTS;
 const SLOT_BYTES: i64 = 32;
-/// Neighbours are written together, up to so many bytes.
+/// Maximum size of one write of adjacent slots.
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// Slots by their time.
 pub(super) type Slots = BTreeMap<Millis, Slot>;
 
-/// The ends of one chain of units.
+/// A slot of the wheel: the first and last unit of its chain in the timer log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
     pub(super) first: TimerLogOffset,
     pub(super) last: TimerLogOffset,
     pub(super) units: i32,
-    /// One behind the newest timer of each half.
+    /// For each of the slot's two ticks, the queue offset after its newest timer.
     pub(super) ends: [QueueOffset; 2],
 }
 
@@ -43,20 +44,20 @@ impl Slot {
         self.ends[usize::from(unit.tick.is_late())] = unit.offset + 1;
     }
 
-    /// Whether something of this half is still to be done.
+    /// Returns whether `tick`, one half of this slot, has timers that are not done.
     pub(super) fn has_pending(&self, tick: Tick, done: &TimerProgress) -> bool {
         done.done_below(tick) < self.ends[usize::from(tick.is_late())]
     }
 }
 
-/// The first tick from `from` on with something to do.
+/// Returns the first tick at or after `from` with pending timers.
 pub(super) fn next_pending(slots: &Slots, from: Tick, done: &TimerProgress) -> Option<(Tick, Slot)> {
     let later = slots.range(from.slot()..);
     let mut ticks = later.flat_map(|(time, slot)| [false, true].map(|is_late| (Tick::new(*time, is_late), *slot)));
     ticks.find(|(tick, slot)| *tick >= from && slot.has_pending(*tick, done))
 }
 
-/// Writes the file. What it has of slots that are over stays: Java tells those by their time.
+/// Writes the `timerwheel` file. Entries of past slots are left in place, because Java recognizes them by their time.
 pub(super) fn save(slots: &Slots, disk: &dyn Disk, root: &Path, precision_millis: i64) -> Result<(), Error> {
     let path = root.join(FILE_NAME);
     let write = || {

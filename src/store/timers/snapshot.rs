@@ -1,6 +1,8 @@
-//! `config/timerslots`: what a wheel has in memory, so that a start reads only the units that have come since.
+//! The file `config/timerslots`: a snapshot of the wheel's in-memory state, so that a start reads only the units added
+//! since.
 //!
-//! The checkpoint names it by its checksum. Without that one, or with any other, the slots are found in the timer log.
+//! The timer checkpoint identifies the snapshot by its checksum. If the file is missing or does not match, the slots
+//! are rebuilt from the timer log.
 
 use std::io;
 use std::ops::Range;
@@ -14,21 +16,22 @@ use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::store::shared::Shared;
 
-/// Of one write. The allocator would keep a buffer for all of it, on each thread that has had one.
+/// Size of one write. With a single buffer for the whole file, the allocator would retain that much memory on every
+/// thread that has written a snapshot.
 const WRITE_CHUNK_BYTES: usize = 64 << 10;
 
-/// What stands in the file before the slots.
+/// The header of the snapshot file, which precedes the slots.
 pub(super) struct Snapshot {
-    /// The units that are counted in them.
+    /// The range of timer log units that the slots cover.
     pub(super) units: Range<TimerLogOffset>,
-    /// The record and the store time of the last one.
+    /// Commit log position and store time of the last unit's record.
     pub(super) newest: (PhysicalOffset, Millis),
-    /// Timers that wait, by the hash of their topic.
+    /// Number of waiting timers per topic hash.
     pub(super) waiting: Vec<(i32, i64)>,
 }
 
 impl Snapshot {
-    /// Returns its checksum.
+    /// Writes the snapshot and returns its checksum.
     pub(super) fn save(&self, slots: &Slots, shared: &Shared, disk: &dyn Disk) -> io::Result<u32> {
         let Snapshot { units, newest, waiting } = self;
         let mut header = vec![units.start.0, units.end.0, newest.0.0, newest.1.0, waiting.len() as i64];
@@ -48,7 +51,7 @@ impl Snapshot {
         Ok(checksum.finalize())
     }
 
-    /// The one with this checksum, if it is there.
+    /// Loads the snapshot if it exists and has this checksum.
     pub(super) fn load(checksum: u32, shared: &Shared, disk: &dyn Disk) -> Option<(Snapshot, Slots)> {
         let bytes = disk.read(&path(shared)).ok().filter(|bytes| crc32fast::hash(bytes) == checksum)?;
         let mut rest = &bytes[..];

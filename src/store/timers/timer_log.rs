@@ -1,6 +1,7 @@
-//! The files of `timerlog/`: units in the order of the timer topic (Java: `TimerLog`).
+//! The timer log in `timerlog/`: one unit per timer, in the order of the timer topic (Java: `TimerLog`).
 //!
-//! New units stay in memory until they are saved with a checkpoint: Java would index those behind it a second time.
+//! New units stay in memory until they are saved with a checkpoint, because a Java broker would index units beyond the
+//! checkpoint a second time.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -18,27 +19,29 @@ use crate::store::shared::Shared;
 
 pub(super) const DIR_NAME: &str = "timerlog";
 const UNIT_LEN: i64 = UNIT_BYTES as i64;
-/// What ends a file.
+/// Size of the blank that ends a file.
 const BLANK_BYTES: i64 = 16;
-/// Units of one read on the way forward, and back along a chain, whose units may lie far apart.
+/// Number of units per read when scanning forward. Reads backward along a chain are smaller, since its units may lie
+/// far apart.
 const READ_AHEAD_UNITS: i64 = 1_024;
 const READ_BEHIND_UNITS: i64 = 32;
-/// No more is indexed while so many bytes are not saved.
+/// Indexing pauses while this many bytes are unsaved.
 const UNSAVED_BYTES_MAX: usize = 3 << 20;
 
 pub(super) struct TimerLog {
     files: Arc<OpenFiles>,
     dir: PathBuf,
     file_bytes: i64,
-    /// What the files hold.
+    /// The range of the timer log that is stored in files.
     saved: Range<TimerLogOffset>,
     unsaved: Vec<u8>,
-    /// What was read last, and from where.
+    /// Start position and bytes of the last read, kept as a cache.
     window: (TimerLogOffset, Vec<u8>),
 }
 
 impl TimerLog {
-    /// Opens the log of which a checkpoint names the units that are `needed`, and erases what a crash left behind them.
+    /// Opens the timer log, which must contain the `needed` range from the checkpoint. Erases anything that a crash
+    /// left after that range.
     pub(super) fn open(
         shared: &Shared,
         disk: &dyn Disk,
@@ -71,12 +74,12 @@ impl TimerLog {
         Ok(log)
     }
 
-    /// Where the next unit goes.
+    /// Returns the position at which the next unit is appended.
     pub(super) fn end(&self) -> TimerLogOffset {
         TimerLogOffset(self.saved.end.0 + self.unsaved.len() as i64)
     }
 
-    /// The first unit whose file is still there.
+    /// Returns the position of the first unit whose file still exists.
     pub(super) fn start(&self) -> TimerLogOffset {
         self.saved.start
     }
@@ -85,7 +88,7 @@ impl TimerLog {
         self.unsaved.len() < UNSAVED_BYTES_MAX
     }
 
-    /// The place of the unit that follows.
+    /// Returns the position of the unit after the one at `position`.
     pub(super) fn next_position(&self, position: TimerLogOffset) -> TimerLogOffset {
         let (next, file_end) = (position.0 + UNIT_LEN, self.base_of(position) + self.file_bytes);
         TimerLogOffset(if next + UNIT_LEN + BLANK_BYTES > file_end { file_end } else { next })
@@ -103,12 +106,12 @@ impl TimerLog {
         }
     }
 
-    /// A unit, for who goes on with the next one.
+    /// Reads a unit and caches the following ones, for a forward scan.
     pub(super) fn read_forward(&mut self, position: TimerLogOffset) -> Result<TimerUnit, Error> {
         self.read(position, position.0..position.0 + READ_AHEAD_UNITS * UNIT_LEN)
     }
 
-    /// A unit, for who follows its chain; that ends where the files do.
+    /// Reads a unit and caches the preceding ones, for following its chain. A link into a deleted file ends the chain.
     pub(super) fn read_backward(&mut self, position: TimerLogOffset) -> Result<TimerUnit, Error> {
         let unit = self.read(position, position.0 - READ_BEHIND_UNITS * UNIT_LEN..position.0 + UNIT_LEN)?;
         Ok(TimerUnit {
@@ -135,7 +138,7 @@ impl TimerLog {
         found.as_ref().and_then(TimerUnit::decode).ok_or_else(|| self.corruption_error(position))
     }
 
-    /// Makes all units durable. Whether a file was completed.
+    /// Writes and fsyncs all unsaved units. Returns whether a file was filled.
     pub(super) fn save(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
         let (mut from, mut rest) = (self.saved.end, &self.unsaved[..]);
         while !rest.is_empty() {
@@ -162,7 +165,7 @@ impl TimerLog {
         self.dir.ancestors().take(2).try_for_each(|dir| self.files.sync_dir(dir))
     }
 
-    /// Keeps Java from delivering a unit that is saved.
+    /// Marks a saved unit as done, so that a Java broker does not deliver it.
     pub(super) fn mark_done(&self, position: TimerLogOffset) -> Result<(), Error> {
         self.with_file("write", position, |file, at| file.write_all_at(at + MAGIC_AT as u64, &MAGIC_DONE.to_be_bytes()))
     }
@@ -175,7 +178,8 @@ impl TimerLog {
         self.saved.start.0 + self.file_bytes < position.0
     }
 
-    /// Deletes the files that end before a place. The last one stays, by which Java finds the end.
+    /// Deletes the files that end before `position`. The last file is kept, because Java finds the end of the timer log
+    /// from it.
     pub(super) fn delete_before(&mut self, position: TimerLogOffset) -> Result<(), Error> {
         while self.has_file_before(position) {
             let base = self.saved.start.0;

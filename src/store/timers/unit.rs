@@ -1,10 +1,12 @@
-//! One timer in the timer log. Pure.
+//! The timer log unit, which describes one timer. This module does no I/O.
 //!
 //! ```text
-//! i32 52 | i64 previous unit of the slot | i32 magic | i64 time | i32 delay | i64 record | i32 its size | i32 hash of the topic | i64 reserved
+//! i32 52 | i64 previous unit of the slot | i32 magic | i64 time | i32 delay | i64 record position | i32 record size
+//!        | i32 topic hash | i64 reserved
 //! ```
 //!
-//! Time and delay add up to the slot. In the reserved bytes, which Java never reads, stand the queue offset (44 bits), four flags and a checksum.
+//! Time plus delay is the slot's time. The reserved bytes, which Java never reads, hold the queue offset (44 bits),
+//! four flags and a checksum.
 
 use bytes::{Buf, BufMut};
 
@@ -14,14 +16,15 @@ use crate::protocol::record::RecordView;
 use crate::protocol::{java_hash, timer};
 
 pub(super) const UNIT_BYTES: usize = 52;
-/// Where the magic stands. The checksum leaves it out: it is written for Java alone, and may be changed.
+/// Byte offset of the magic. The checksum excludes it, because it is written only for Java and may be overwritten
+/// later.
 pub(super) const MAGIC_AT: usize = 12;
 const MAGIC: i32 = 1;
 const MAGIC_ROLL: i32 = 2;
 const MAGIC_DELETE: i32 = 4;
-/// Java passes over a deletion whose record names nothing to delete.
+/// Magic for a unit that Java must not deliver. Java skips a delete unit whose record names nothing to delete.
 pub(super) const MAGIC_DONE: i32 = MAGIC | MAGIC_DELETE;
-/// So many slots ahead the wheel reaches: seven days of seconds, as in Java.
+/// Number of slots that the wheel spans: seven days at one slot per second, as in Java.
 pub(super) const SPAN_SLOTS: i64 = 7 * 24 * 3_600;
 
 /// A byte position in the timer log.
@@ -37,19 +40,21 @@ pub(super) struct TimerUnit {
     pub(super) physical: PhysicalOffset,
     pub(super) size: u32,
     pub(super) topic_hash: i32,
-    /// It takes another timer of its slot back.
+    /// Whether this unit recalls another timer of its slot.
     pub(super) is_recall: bool,
-    /// Its time is beyond the reach of the wheel: at its tick it is only appended again.
+    /// Whether the timer is due beyond the wheel's span. At its tick it is requeued instead of delivered.
     pub(super) is_beyond_span: bool,
-    /// Java has appended it again: it stands for the earlier records of the same message.
+    /// Whether a Java broker rolled (appended again) this timer. It then replaces the earlier records of the same
+    /// message.
     pub(super) is_rolled: bool,
 }
 
 impl TimerUnit {
-    /// Of a record of the timer topic; none when it has no slot. It follows from the record alone, so all copies of a log agree on it.
+    /// Builds the unit for a timer topic record, or returns `None` if the record has no slot. The unit depends only on
+    /// the record, so all replicas agree on it.
     pub(super) fn from_record(record: &RecordView<'_>, precision_millis: i64) -> Option<TimerUnit> {
         let (properties, store_time) = (timer::Properties::parse(record.properties), record.store_timestamp);
-        // One that was taken with another precision is rather late than early.
+        // Round so that a timer accepted with a different precision is delivered late rather than early.
         let slot = timer::slot_of(Millis(properties.slot?.parse().ok()?).plus(precision_millis), precision_millis);
         let last_slot = timer::slot_of(store_time, precision_millis).plus(SPAN_SLOTS * precision_millis);
         let (is_recall, is_beyond_span) = (properties.recalls.is_some(), slot > last_slot);
@@ -58,7 +63,7 @@ impl TimerUnit {
             .is_some_and(|time| time <= Tick::new(slot, false).due_time(precision_millis));
         Some(TimerUnit {
             previous: None,
-            // A recall is needed until all of its slot is delivered.
+            // A recall goes into the slot's second tick, because it is needed until the whole slot is delivered.
             tick: Tick::new(slot.min(last_slot), is_recall || !is_early),
             store_time,
             offset: record.queue_offset,
@@ -87,7 +92,7 @@ impl TimerUnit {
         out.extend(checksum(&out[start..]));
     }
 
-    /// None when it is damaged.
+    /// Decodes a unit. Returns `None` if it is corrupt.
     pub(super) fn decode(bytes: &[u8; UNIT_BYTES]) -> Option<TimerUnit> {
         let (mut fields, stored_checksum) = bytes.split_last_chunk()?;
         if *stored_checksum != checksum(fields) || fields.get_uint(4) != UNIT_BYTES as u64 {

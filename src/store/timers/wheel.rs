@@ -1,4 +1,5 @@
-//! Keeping the wheel in step with the log: new timers in, finished ones out, and all of it saved.
+//! The timer wheel's state, kept in step with the commit log: indexes new timers, removes finished ones and saves the
+//! result.
 
 use std::ops::RangeInclusive;
 
@@ -22,22 +23,24 @@ use crate::store::error::{Error, ReadError};
 use crate::store::job::sync_log;
 use crate::store::{QueueScan, Range, ReadMode, ScanEntry, ScanLimit, View};
 
-/// What one read of the timer topic takes, and the reads of one step.
+/// Limit for one read of the timer topic. One step makes at most `SCANS_PER_STEP` such reads.
 const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 512 << 10 };
 const SCANS_PER_STEP: usize = 8;
-/// Units that one step goes through for one purpose.
+/// Maximum number of units that one step processes in each phase (load, sweep, scan).
 pub(super) const STEP_UNITS: usize = 32 << 10;
-/// The last record of progress says all; those before it stand in when it is damaged.
+/// Number of most recent progress records to read. The last one is sufficient, and the others are a fallback if it is
+/// corrupt.
 const PROGRESS_RECORDS: i64 = 4;
-/// So often the figures of a wheel are renewed in which timers only wait.
+/// Interval at which metrics are refreshed while timers are waiting but nothing changes.
 const IDLE_MILLIS: i64 = 10_000;
-/// Changes that a Java master may have counted after this slave last heard of it: one a second.
+/// Amount by which an acting master advances the checkpoint version. It covers the increments, one per second, that a
+/// Java master may have made since this slave last synced with it.
 const ACTING_MASTER_VERSION_LEAD: i64 = 60;
-/// A snapshot is written when so many units for each slot have come or gone: it costs less than they did.
+/// A snapshot is written after this many unit changes per slot, so that it costs less than the changes did.
 const SNAPSHOT_CHANGES: usize = 2;
-/// And so often for each file of the timer log at most.
+/// Maximum number of snapshots per timer log file.
 const FILE_SNAPSHOTS_MAX: usize = 64;
-/// Timers that a stop looks through for those that Java has rolled; each may be a read of the disk.
+/// Maximum number of units that a shutdown searches for timers rolled by Java. Each may need a disk read.
 const ROLLED_UNITS_MAX: i64 = 20_000;
 
 pub(super) struct Wheel {
@@ -45,53 +48,57 @@ pub(super) struct Wheel {
     pub(super) options: Timers,
     pub(super) log: TimerLog,
     pub(super) slots: Slots,
-    /// The first unit that is not in `slots` yet, after a start.
+    /// Position of the first unit not yet loaded into `slots`. It lags behind the timer log's end only after a start.
     loaded: TimerLogOffset,
-    /// The first timer without a unit, and the record and store time of the one before it.
+    /// Queue offset of the first timer without a unit. `newest` holds the commit log position and store time of the
+    /// timer before it.
     pub(super) indexed: QueueOffset,
     newest: (PhysicalOffset, Millis),
-    /// Where the timer topic ended at a time, until that is indexed.
+    /// The end offset of the timer topic and the time at which it was sampled. Cleared once indexing reaches that
+    /// offset.
     index_target: Option<(QueueOffset, Millis)>,
-    /// All that was confirmed at this time is indexed.
+    /// All timers that were confirmed at this time are indexed.
     pub(super) horizon: Option<Millis>,
-    /// What the log says is done, and the first record of progress that was not read.
+    /// The progress recorded in the commit log. `next_progress` is the queue offset of the first unread progress
+    /// record.
     logged: TimerProgress,
     pub(super) next_progress: QueueOffset,
-    /// Where the last one stands, if messages and another one are to follow it.
+    /// Position of the last progress record, if it starts a batch that has no closing progress record yet.
     pub(super) open_batch: Option<PhysicalOffset>,
-    /// That, what was heard, and what has expired.
+    /// All timers that are done: logged progress, external progress and timers deleted by retention.
     pub(super) done: TimerProgress,
     pub(super) escaped: EscapedProgress,
-    /// It has met a timer that is damaged.
+    /// Whether the wheel has encountered a corrupt timer.
     pub(super) has_lost_timers: bool,
-    /// The oldest unit that may not be done with.
+    /// Position of the oldest unit that may still be pending.
     pub(super) oldest: TimerLogOffset,
     oldest_unit: Option<TimerUnit>,
-    /// Chains of slots that are over, whose units are still counted.
+    /// Chains of finished slots whose units are still counted as waiting in the metrics.
     finished_chains: Vec<RangeInclusive<TimerLogOffset>>,
-    /// Ticks that take more than one step.
+    /// Scans of ticks whose delivery takes more than one step.
     pub(super) open: Vec<TickScan>,
     checkpoint: TimerCheckpointFile,
     metrics: WheelMetrics,
-    /// Units that have come or gone since the last snapshot.
+    /// Number of units added or removed since the last snapshot.
     changes_since_snapshot: usize,
     is_dirty: bool,
     saved_at: Option<Moment>,
-    /// What it needs of the log after a crash.
+    /// The part of the commit log that the wheel would need after a crash.
     pub(super) pin: TimerRetentionPin,
 }
 
-/// What a wheel needs of the commit log.
+/// The part of the commit log that retention must keep for the timer wheel.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TimerRetentionPin {
-    /// Nothing below this.
+    /// The wheel needs no record below this position.
     pub(super) from: PhysicalOffset,
-    /// Nothing at all while the timer topic ends here.
+    /// If set, the wheel needs no record at all while the timer topic ends at this offset.
     pub(super) idle_at: Option<QueueOffset>,
 }
 
 impl Wheel {
-    /// Goes on with the files, or begins them anew when they are `damaged`, Java's, or of other options.
+    /// Opens the wheel from its files. Rebuilds them if they are corrupt, were last written by a Java broker or use
+    /// different options.
     pub(super) fn open(view: View, disk: &dyn Disk, options: Timers, is_corrupt: bool) -> Result<Wheel, Error> {
         let (shared, format) = (&*view.shared, [options.log_file_bytes, options.precision_millis]);
         let mut checkpoint = TimerCheckpointFile::load(shared, disk)?;
@@ -137,7 +144,7 @@ impl Wheel {
         Ok(wheel)
     }
 
-    /// Goes back to the snapshot, if all units since then are still there.
+    /// Restores the state from the snapshot, if the timer log still has all units from the snapshot's start on.
     fn restore(&mut self, disk: &dyn Disk) {
         if let Some((snapshot, slots)) = Snapshot::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
             && snapshot.units.start >= self.log.start()
@@ -148,7 +155,7 @@ impl Wheel {
         }
     }
 
-    /// One step towards the end of the log. Whether there is more to do at once.
+    /// Takes one step towards the end of the log. Returns whether more work is ready immediately.
     pub(super) fn advance(&mut self, now: Millis) -> Result<bool, Error> {
         self.read_progress()?;
         self.load()?;
@@ -160,7 +167,7 @@ impl Wheel {
             || !self.awaits_confirmation() && (self.index_target.is_some() || self.horizon != Some(now)))
     }
 
-    /// Whether all is indexed but records that are written and not confirmed yet.
+    /// Returns whether only written but unconfirmed records remain to be indexed.
     pub(super) fn awaits_confirmation(&self) -> bool {
         self.index_target.is_some() && self.indexed >= self.timer_queue_range().max
     }
@@ -170,7 +177,8 @@ impl Wheel {
         self.index_target.is_some() && !self.awaits_confirmation()
     }
 
-    /// The timers below this place are done with whatever their time: they were copied forward, or have expired.
+    /// Returns the queue offset below which all timers are done regardless of due time, because they were copied
+    /// forward or have expired.
     fn done_in_all_ticks(&self) -> QueueOffset {
         self.done.done_below(Tick::new(Millis(i64::MAX), false))
     }
@@ -180,7 +188,8 @@ impl Wheel {
         unit.is_recall && !unit.is_beyond_span && unit.offset >= self.done_in_all_ticks()
     }
 
-    /// Whether a unit is a recall that delivery has passed and that is still needed: a timer that was copied forward stands behind its recall.
+    /// Returns whether a unit is a recall that delivery has passed but that is still needed, because a timer that was
+    /// copied forward comes after its recall.
     pub(super) fn is_lingering_recall(&self, unit: &TimerUnit) -> bool {
         let slot_has_pending =
             || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));
@@ -208,7 +217,7 @@ impl Wheel {
         }
     }
 
-    /// It depends on the records that begin below this from now on.
+    /// Records that the wheel's state now depends on the records that start below `end`.
     pub(super) fn note_dependency(&mut self, end: PhysicalOffset) {
         self.checkpoint.position = self.checkpoint.position.max(end);
     }
@@ -239,23 +248,25 @@ impl Wheel {
         if self.done.includes(&progress) {
             return;
         }
-        // A Java master that comes back takes the checkpoint of a slave unless its own has counted further, as it may have before it went.
+        // A returning Java master adopts a slave's checkpoint only if its own version is not higher. Advance the
+        // version past any increments that the master made before it went down.
         let local_version = &mut self.checkpoint.java.version;
         local_version.counter =
             local_version.counter.saturating_add(if version.is_some() { 0 } else { ACTING_MASTER_VERSION_LEAD });
         self.done.merge(&progress);
         self.checkpoint.external.merge(&progress);
         self.is_dirty = true;
-        // Nothing but the checkpoint remembers what a slave has delivered.
+        // Save immediately, because only the checkpoint records what this slave has delivered.
         self.saved_at = self.saved_at.filter(|_| version.is_some());
     }
 
-    /// This slave leaves a timer to its master.
+    /// Records that this slave skipped a timer that only its master can deliver.
     pub(super) fn leave_to_master(&mut self, unit: &TimerUnit) {
         delivery_gaps::extend_range(&mut self.checkpoint.exceptions.left_to_master, unit.tick.slot());
     }
 
-    /// It leads, so what it has left to its master is its own. Whether it has to be opened anew for that: the units are gone.
+    /// Takes over the timers that this broker, now the leader, had left to its master. Returns `true` if the wheel must
+    /// be reopened, because their units were already removed.
     pub(super) fn reclaim_left_timers(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
         if self.checkpoint.exceptions.left_to_master.is_empty() || self.logged.includes(&self.checkpoint.external) {
             self.checkpoint.exceptions.left_to_master = Millis(0)..Millis(0);
@@ -269,7 +280,7 @@ impl Wheel {
         Ok(true)
     }
 
-    /// Whether the last record of progress says less than is known here.
+    /// Returns whether the wheel knows of progress that the last progress record lacks.
     pub(super) fn has_unlogged(&self) -> bool {
         self.open_batch.is_some() || !self.logged.includes(&self.checkpoint.external)
     }
@@ -280,7 +291,7 @@ impl Wheel {
                 break;
             }
             let unit = self.log.read_forward(self.loaded)?;
-            // It began a chain, so the earlier ones of its slot were done with.
+            // This unit started a new chain, so the earlier units of its slot were already done.
             if unit.previous.is_none()
                 && let Some(slot) = self.slots.remove(&unit.tick.slot())
             {
@@ -292,7 +303,8 @@ impl Wheel {
     }
 
     fn index(&mut self, now: Millis) -> Result<(), Error> {
-        // A recall that a leader has taken in time counts, however long its disk or its group need to confirm it.
+        // Wait for unconfirmed records too. A recall that the leader accepted in time must take effect, however long
+        // the flush or replication takes.
         let visible_end = self.timer_queue_range().max;
         let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(visible_end);
         let (end, time) = self.index_target.map_or((assigned_end, now), |(end, time)| (end.min(assigned_end), time));
@@ -313,7 +325,7 @@ impl Wheel {
                     }
                     None if entry.physical < self.view.log_range().0 => {}
                     None => {
-                        tracing::error!(position = %entry.physical, "a timer is damaged or has no time, and is passed over");
+                        tracing::error!(position = %entry.physical, "skipping a timer message that is corrupt or has no delivery time");
                         self.has_lost_timers |= entry.record.is_none();
                     }
                 }
@@ -329,7 +341,8 @@ impl Wheel {
 
     fn record_exceptions(&mut self, unit: &TimerUnit) {
         let exceptions = &mut self.checkpoint.exceptions;
-        // The copy began behind some timers, or they are damaged. They were stored before this one.
+        // Some timers are missing, because the replica's log starts after them or they are corrupt. They were stored
+        // before this one, which bounds their due time.
         if unit.offset > self.indexed {
             delivery_gaps::extend_range(
                 &mut exceptions.not_replicated,
@@ -341,8 +354,8 @@ impl Wheel {
         }
     }
 
-    /// Adds the unit at `loaded` to its slot, and returns the one before it there. One that is done with begins no slot, unless it is a recall whose
-    /// timer may still follow.
+    /// Adds the unit at `loaded` to its slot and returns the slot's previous unit. A unit that is already done does not
+    /// create a slot, unless it is a recall whose timer may still follow.
     fn add_to_slot(&mut self, unit: &TimerUnit, is_new: bool) -> Option<TimerLogOffset> {
         let (position, time) = (self.loaded, unit.tick.slot());
         (self.loaded, self.newest) = (self.log.next_position(position), (unit.physical, unit.store_time));
@@ -360,7 +373,7 @@ impl Wheel {
         previous
     }
 
-    /// Forgets what is done with: from the oldest unit on, and from the oldest slot on. Whether there is more.
+    /// Removes finished units and slots, oldest first. Returns whether more work remains.
     fn sweep(&mut self, now: Millis) -> Result<bool, Error> {
         let mut units_left = STEP_UNITS;
         self.oldest_unit = None;
@@ -400,7 +413,8 @@ impl Wheel {
         self.is_dirty = true;
     }
 
-    /// When the oldest slot is over, if nothing waits in it. Later ones stay as long as it does, because Java goes on with all of them.
+    /// Returns the end time of the oldest slot if it has no pending timers. Later slots are kept as long as that one,
+    /// because a Java broker would resume with all of them.
     fn first_slot_end(&self) -> Option<Millis> {
         let (time, slot) = self.slots.iter().next()?;
         let has_pending =
@@ -408,7 +422,7 @@ impl Wheel {
         (!has_pending).then(|| time.plus(self.options.precision_millis))
     }
 
-    /// When the next timer is to be delivered.
+    /// Returns when the next timer is due.
     pub(super) fn next_due(&self) -> Option<Millis> {
         let (tick, _) = slots::next_pending(&self.slots, Tick::ALL.start, &self.done)?;
         Some(tick.due_time(self.options.precision_millis))
@@ -418,7 +432,7 @@ impl Wheel {
     pub(super) fn delivered_until(&self) -> Millis {
         let Some(horizon) = self.horizon else { return Millis(0) };
         let waiting = slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot());
-        // What a slave has left to its master counts as done here, but has not come.
+        // Timers that a slave has left to its master count as done here, but have not been delivered.
         let left_to_master = Some(&self.checkpoint.exceptions.left_to_master)
             .filter(|left_to_master| !left_to_master.is_empty())
             .map(|left_to_master| left_to_master.start);
@@ -430,12 +444,12 @@ impl Wheel {
             .unwrap_or(Millis(i64::MAX))
     }
 
-    /// Where the record of the oldest timer lies.
+    /// Returns the commit log position of the oldest pending timer.
     pub(super) fn oldest_record(&self) -> Option<PhysicalOffset> {
         self.oldest_unit.map(|unit| unit.physical)
     }
 
-    /// When there is something to sweep, to save or to show.
+    /// Returns when the wheel next needs to sweep, save or publish metrics.
     pub(super) fn next_maintenance(&self, now: Now) -> Option<Moment> {
         let sweep = self.first_slot_end().map(|end| now.steady.plus(end.since(now.wall)));
         sweep.into_iter().chain(self.next_save()).min()
@@ -450,7 +464,7 @@ impl Wheel {
         }
     }
 
-    /// Saves and shows it, if that is due.
+    /// Saves the wheel and publishes its metrics, if that is due.
     pub(super) fn save_and_publish_if_due(&mut self, disk: &dyn Disk, now: Now) -> Result<(), Error> {
         if !self.is_loaded() || self.next_save().is_none_or(|at| now.steady < at) {
             return Ok(());
@@ -492,7 +506,8 @@ impl Wheel {
         if self.finished_chains.is_empty() { self.log.delete_before(self.oldest) } else { Ok(()) }
     }
 
-    /// Writes a snapshot when a start would have much to add to the last one, or files are to go that this needs.
+    /// Writes a snapshot if a start would have to replay many changes since the last one, or if timer log files that
+    /// the last one needs are about to be deleted.
     fn refresh_snapshot(&mut self, disk: &dyn Disk) {
         let threshold = (SNAPSHOT_CHANGES * self.slots.len()).max(self.log.file_units() / FILE_SNAPSHOTS_MAX);
         if !self.finished_chains.is_empty()
@@ -505,11 +520,12 @@ impl Wheel {
             Snapshot { units: self.oldest..self.loaded, newest: self.newest, waiting: self.metrics.waiting() };
         match snapshot.save(&self.slots, &self.view.shared, disk) {
             Ok(checksum) => self.checkpoint.snapshot_checksum = checksum,
-            Err(error) => tracing::warn!(%error, "config/timerslots is not written; the next start takes longer"),
+            Err(error) => tracing::warn!(%error, "cannot write config/timerslots; the next start will take longer"),
         }
     }
 
-    /// Keeps Java from timers that were copied forward and whose file is still there.
+    /// Marks timers that were copied forward but whose file still exists as done, so that a Java broker does not
+    /// deliver them twice.
     fn mark_copied(&mut self, offsets: std::ops::Range<QueueOffset>) -> Result<(), Error> {
         let mut position = self.log.start();
         while !offsets.is_empty() && position < self.log.end() {
@@ -525,7 +541,8 @@ impl Wheel {
         Ok(())
     }
 
-    /// Leaves the files as Java needs them. It knows only whole slots, so in those that are begun it is kept from the timers that were delivered.
+    /// Saves the files in a state that a Java broker can take over. Java tracks only whole slots, so the delivered
+    /// timers of partly delivered slots are marked as done.
     pub(super) fn close(&mut self, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
         if !self.is_loaded() {
             return Ok(());
@@ -553,7 +570,8 @@ impl Wheel {
         for (time, slot) in rolled {
             units += i64::from(slot.units);
             if units > ROLLED_UNITS_MAX {
-                tracing::warn!(from = %time, "too many timers to look through: were Java to take this store, those that it had rolled may come twice");
+                tracing::warn!(from = %time, "too many timers to check at shutdown; if a Java broker takes over this store, timers that it \
+                     had rolled may be delivered twice");
                 break;
             }
             self.mark_replaced(time, slot)?;

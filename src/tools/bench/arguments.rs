@@ -1,4 +1,4 @@
-//! What the user asks for: options of the command line, and the same checked.
+//! Command-line options of `mqcontainer bench` and their validation.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,21 +10,22 @@ use super::message::RequestShape;
 use super::{Error, colocated};
 use crate::config::units::{self, TimeUnit};
 
-/// Java's clients allow no more than this in one message, and brokers refuse it.
+/// Maximum size of a message. Java clients do not send larger ones, and brokers reject them.
 const SIZE_MAX: usize = 4 * 1024 * 1024;
-/// Lanes of all connections together; each is a task.
+/// Maximum number of workers over all connections. Each worker is a task.
 const WORKERS_MAX: usize = 65_536;
-/// Where `mqcontainer` without a configuration has its NameServer.
+/// The NameServer address of `mqcontainer` when it runs without a configuration.
 const DEFAULT_NAMESRV: &str = "127.0.0.1:9876";
 
 /// Put load on any RocketMQ cluster and measure it
 ///
-/// Works against ours and Java's: give the address of a NameServer. Progress goes to stderr, one line a second, the
-/// result as a table to stdout and, with --json, as JSON with machine, revision and settings to a file.
+/// Works with mqcontainer and with Java brokers: give the address of a NameServer. Progress is printed to stderr once a
+/// second and the result table to stdout. With --json the result is also written to a file, with the machine, revision
+/// and settings.
 ///
-/// Without --rate the loop is closed: every lane sends its next request when the last one was answered, which finds the
-/// greatest throughput. With --rate it is open: requests are due at fixed times and a latency counts from the time its request was due,
-/// so that a stall shows in the percentiles of all that had to wait for it.
+/// Without --rate the load is a closed loop: each worker sends its next request when it receives the previous response,
+/// which finds the maximum throughput. With --rate it is an open loop: requests are due at fixed times and latency is
+/// measured from the due time, so a stall shows in the latency of every request that it delayed.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
@@ -32,7 +33,7 @@ pub struct Arguments {
     pub(super) command: Command,
 }
 
-/// A load on brokers that run, or a comparison that starts its own.
+/// The subcommands: a load on running brokers, or a comparison that starts its own brokers.
 #[derive(Subcommand, Clone, Debug)]
 pub(super) enum Command {
     #[command(flatten)]
@@ -42,18 +43,18 @@ pub(super) enum Command {
 
 const EXAMPLES: &str = "\
 Examples:
-  How fast is a synchronous 1 KiB send at a load of 2000 messages a second, and what does it cost the server?
+  Measure the latency and server cost of synchronous 1 KiB sends at 2000 messages per second:
     mqcontainer bench send --size 1KiB --connections 16 --rate 2000 --server-pid $(pgrep -x mqcontainer)
 
-  How much do two brokers take, 64 sends in flight on each of 8 connections, and how fast is it read meanwhile?
+  Measure the throughput of two brokers with 64 sends in flight on each of 8 connections, and consume meanwhile:
     mqcontainer bench send --namesrv 127.0.0.1:9876 --mode async --connections 8 --inflight 64 --duration 30s --json send.json
     mqcontainer bench consume --namesrv 127.0.0.1:9876 --group bench-readers --duration 30s
 
-  Should brokers share a process on this machine?
+  Find out whether brokers should share a process on this machine:
     mqcontainer bench colocated";
 
 impl Arguments {
-    /// Whether it is said which cluster is meant: by `--namesrv`, or because the command starts brokers of its own.
+    /// Returns whether the arguments identify a cluster: `--namesrv` is given, or the command starts its own brokers.
     #[must_use]
     pub fn names_cluster(&self) -> bool {
         match &self.command {
@@ -62,7 +63,7 @@ impl Arguments {
         }
     }
 
-    /// The NameServer that is asked when `--namesrv` was not given.
+    /// Sets the NameServer to use if `--namesrv` was not given.
     pub fn set_default_namesrv(&mut self, namesrv: Option<String>) {
         if let Command::Load(
             Workload::Send(SendArguments { shared, .. }) | Workload::Consume(ConsumeArguments { shared, .. }),
@@ -76,48 +77,51 @@ impl Arguments {
 /// The two kinds of load.
 #[derive(Subcommand, Clone, Debug)]
 pub(super) enum Workload {
-    /// Send messages; latency is from request to answer
+    /// Send messages; latency is measured from request to response
     #[command(after_help = EXAMPLES)]
     Send(SendArguments),
-    /// Read messages with long polls; latency is from a message's birth or --send-time to its arrival here
+    /// Consume messages with long polls; latency is measured from a message's born timestamp (or --send-time) to its
+    /// arrival
     #[command(after_help = EXAMPLES)]
     Consume(ConsumeArguments),
 }
 
-/// Options of both.
+/// Options shared by `send` and `consume`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct CommonArguments {
-    /// The NameServer; several with ";", the first that answers is used. Default: the one of `mqcontainer` in this folder
+    /// NameServer address; separate several with ";", and the first that responds is used. Default: the NameServer of
+    /// `mqcontainer` in this directory
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) namesrv: Option<String>,
-    /// Created with --queues queues on every master when there is no such topic
+    /// Topic to use; if it does not exist, it is created on every master with --queues queues
     #[arg(long, default_value = "bench")]
     pub(super) topic: String,
-    /// Queues per broker of a topic that is created
+    /// Queues per broker for a newly created topic
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(i32).range(1..=1024))]
     pub(super) queues: i32,
-    /// Connections to each broker, each with requests of its own in flight
+    /// Connections to each broker; each has its own requests in flight
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(super) connections: u32,
-    /// Measured time ("30s", "2m")
+    /// Duration of the measurement ("30s", "2m")
     #[arg(long, default_value = "10s", value_parser = parse_duration)]
     pub(super) duration: Duration,
-    /// Load before that, not counted. "steady": until the CPU that a message costs the servers of --server-pid stands still, after a million
-    /// messages at least; Java compiles its code that long
+    /// Duration of the unmeasured load before the measurement. "steady" waits for at least a million messages and until
+    /// the CPU per message of the --server-pid processes is stable, which is how long Java's JIT compiler needs
     #[arg(long, default_value = "3s", value_parser = parse_warmup)]
     pub(super) warmup: Warmup,
     /// Write the result as JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
-    /// Only queues of this broker; all masters of the topic without it
+    /// Use only the queues of this broker. Default: all masters of the topic
     #[arg(long, value_name = "NAME")]
     pub(super) broker: Option<String>,
-    /// Server processes on this machine as `pgrep` prints them, whose CPU per message, memory and threads are reported too, added up
+    /// IDs of local server processes, as `pgrep` prints them; their total CPU per message, memory and threads are
+    /// reported too
     #[arg(long, value_name = "PID", num_args = 1.., value_parser = parse_pids)]
     pub(super) server_pid: Vec<Pids>,
 }
 
-/// Numbers of processes, with commas, spaces or lines between them.
+/// Process IDs, parsed from a list separated by commas, spaces or newlines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pids(Vec<u32>);
 
@@ -127,16 +131,16 @@ impl Pids {
     }
 }
 
-/// How long load goes before it counts.
+/// Length of the warm-up, the load that runs before the measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Warmup {
     Time(Duration),
-    /// Until the servers' CPU a message stands still.
+    /// Lasts until the servers' CPU time per message is stable.
     Steady,
 }
 
 impl CommonArguments {
-    /// All processes of `--server-pid`, each once.
+    /// Returns the process IDs of `--server-pid` without duplicates.
     pub(super) fn server_pids(&self) -> Vec<u32> {
         let mut pids: Vec<u32> = self.server_pid.iter().flat_map(|pids| pids.0.iter().copied()).collect();
         pids.sort();
@@ -144,7 +148,7 @@ impl CommonArguments {
         pids
     }
 
-    /// Whom to ask.
+    /// Returns the value of `--namesrv`, or the default address.
     pub(super) fn namesrv(&self) -> &str {
         self.namesrv.as_deref().unwrap_or(DEFAULT_NAMESRV)
     }
@@ -155,28 +159,29 @@ impl CommonArguments {
 pub(super) struct SendArguments {
     #[command(flatten)]
     pub(super) shared: CommonArguments,
-    /// Bytes of a body, or a range ("1KiB", "100-4000")
+    /// Body size in bytes, or a range of sizes ("1KiB", "100-4000")
     #[arg(long, default_value = "1KiB", value_parser = parse_sizes)]
     pub(super) size: SizeRange,
-    /// Requests in flight on each connection, in mode async
+    /// Requests in flight on each connection, for --mode async
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) inflight: Option<u32>,
-    /// Topics NAME-0 .. NAME-(N-1) instead of NAME alone; requests go to all their queues in turn
+    /// Use the topics NAME-0 .. NAME-(N-1) instead of NAME; requests go to all their queues round-robin
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(super) topics: u32,
-    /// Messages a second of all connections together, open loop
+    /// Total messages per second over all connections (open loop)
     #[arg(long, value_name = "MESSAGES")]
     pub(super) rate: Option<f64>,
-    /// sync: one request in flight on each connection; async: --inflight of them; oneway: no answer
+    /// sync: one request in flight per connection; async: --inflight requests per connection; oneway: no response
     #[arg(long, value_enum, default_value_t = Mode::Sync)]
     pub(super) mode: Mode,
-    /// Messages of each request; more than one sends batches (code 320)
+    /// Messages per request; more than one sends batches (request code 320)
     #[arg(long, default_value_t = 1, value_name = "MESSAGES", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) batch: u32,
-    /// Stop after so many messages at the latest, rounded up to whole requests; give --warmup 0s with it
+    /// Stop after at most this many messages, rounded up to whole requests; use with --warmup 0s
     #[arg(long, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) messages: Option<u64>,
-    /// Give each message the property BENCH_SENT, the time it was due or sent; `consume` then measures from it, in microseconds
+    /// Add the property BENCH_SENT, the time when the message was due or sent; `consume` then measures latency from it,
+    /// in microseconds
     #[arg(long)]
     pub(super) send_time: bool,
 }
@@ -186,16 +191,16 @@ pub(super) struct SendArguments {
 pub(super) struct ConsumeArguments {
     #[command(flatten)]
     pub(super) shared: CommonArguments,
-    /// Reads all queues itself, without sharing them with other members
+    /// Consumer group; the benchmark reads all queues itself and does not share them with other members
     #[arg(long, default_value = "bench-consumer")]
     pub(super) group: String,
-    /// Most messages of one pull
+    /// Maximum messages per pull
     #[arg(long, default_value_t = 32, value_name = "MESSAGES", value_parser = clap::value_parser!(i32).range(1..=1024))]
     pub(super) batch: i32,
-    /// Where a group without progress begins
+    /// Where to start if the group has no consumer offset
     #[arg(long, value_enum, default_value_t = StartPosition::First)]
     pub(super) from: StartPosition,
-    /// Stop when all that was there at the start is read; give --warmup 0s with it
+    /// Stop when all messages that existed at the start have been read; use with --warmup 0s
     #[arg(long)]
     pub(super) drain: bool,
 }
@@ -203,24 +208,24 @@ pub(super) struct ConsumeArguments {
 /// How a request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Mode {
-    /// One in flight per connection.
+    /// One request in flight per connection.
     Sync,
-    /// Several in flight per connection.
+    /// Several requests in flight per connection.
     Async,
-    /// Nobody waits for an answer, and the broker gives none.
+    /// The broker sends no response.
     Oneway,
 }
 
-/// Where to begin.
+/// Where a group without a consumer offset starts to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum StartPosition {
-    /// The oldest message kept.
+    /// The oldest stored message.
     First,
-    /// What comes from now on.
+    /// Only messages that arrive from now on.
     Last,
 }
 
-/// Bytes of a body, both ends included.
+/// An inclusive range of body sizes in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SizeRange {
     pub(super) min: usize,
@@ -228,13 +233,13 @@ pub(super) struct SizeRange {
 }
 
 impl SendArguments {
-    /// Requests in flight per connection.
+    /// Returns the number of workers, and thus of requests in flight, per connection.
     pub(super) fn workers_per_connection(&self) -> Result<u32, Error> {
         let workers = match (self.mode, self.inflight) {
             (Mode::Sync | Mode::Oneway, None | Some(1)) => 1,
             (Mode::Sync | Mode::Oneway, Some(_)) => {
                 return Err(Error::Arguments(
-                    "--inflight is for --mode async: the others have one request a connection".into(),
+                    "--inflight is for --mode async: the other modes have one request in flight per connection".into(),
                 ));
             }
             (Mode::Async, inflight) => inflight.unwrap_or(64),
@@ -242,7 +247,7 @@ impl SendArguments {
         Ok(workers)
     }
 
-    /// Requests in flight to all brokers.
+    /// Returns the total number of workers for all brokers.
     pub(super) fn workers(&self, brokers: usize) -> Result<usize, Error> {
         let workers = self.workers_per_connection()? as usize * self.shared.connections as usize * brokers;
         if workers > WORKERS_MAX {
@@ -252,22 +257,21 @@ impl SendArguments {
         Ok(workers)
     }
 
-    /// The rate in requests a second; `None` for the closed loop.
+    /// Returns the rate in requests per second, or `None` for a closed loop.
     pub(super) fn request_rate(&self) -> Result<Option<f64>, Error> {
         match self.rate {
             Some(rate) if !(0.1..=1e8).contains(&rate) => {
-                Err(Error::Arguments(format!("--rate {rate}: expected 0.1 to 100000000 messages a second")))
+                Err(Error::Arguments(format!("--rate {rate}: expected 0.1 to 100000000 messages per second")))
             }
             rate => Ok(rate.map(|rate| rate / f64::from(self.batch))),
         }
     }
 
-    /// What requests look like.
     pub(super) fn shape(&self) -> RequestShape {
         RequestShape { queues: self.shared.queues, batch: self.batch, sizes: self.size, send_time: self.send_time }
     }
 
-    /// Names of the topics.
+    /// Returns the names of the topics to send to.
     pub(super) fn topics(&self) -> Vec<Arc<str>> {
         let name = self.shared.topic.as_str();
         match self.topics {
@@ -276,16 +280,18 @@ impl SendArguments {
         }
     }
 
-    /// Requests to make, if they are counted.
+    /// Returns the number of requests to send if `--messages` is given.
     pub(super) fn requests_max(&self) -> Option<u64> {
         self.messages.map(|messages| messages.div_ceil(u64::from(self.batch)))
     }
 
-    /// Checks that a request fits into what brokers take.
+    /// Checks that the largest request does not exceed the brokers' size limit.
     pub(super) fn check_size(&self) -> Result<(), Error> {
         let request = self.size.max * self.batch as usize;
         if request > SIZE_MAX {
-            return Err(Error::Arguments(format!("a request of {request} bytes: brokers take {SIZE_MAX} at most")));
+            return Err(Error::Arguments(format!(
+                "a request of {request} bytes is too large: brokers accept at most {SIZE_MAX}"
+            )));
         }
         Ok(())
     }
@@ -296,8 +302,8 @@ fn parse_pids(text: &str) -> Result<Pids, String> {
     let pids: Result<Vec<u32>, _> = words.filter(|word| !word.is_empty()).map(str::parse).collect();
     match pids {
         Ok(pids) if !pids.is_empty() => Ok(Pids(pids)),
-        Ok(_) => Err("no process: is the server running on this machine?".into()),
-        Err(_) => Err("expected numbers of processes, as `pgrep -x mqcontainer` prints them".into()),
+        Ok(_) => Err("no process ID given: is the server running on this machine?".into()),
+        Err(_) => Err("expected process IDs, as `pgrep -x mqcontainer` prints them".into()),
     }
 }
 

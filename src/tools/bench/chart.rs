@@ -1,54 +1,54 @@
-//! Pictures: panels side by side, in each one bar or one curve for each of the things compared.
+//! SVG charts: a grid of panels, each with one bar or line per compared system.
 
 use std::fmt::Write as _;
 
 use super::stats::format_number;
 
-/// What stands in a panel.
+/// A panel of a chart.
 pub trait Draw {
-    /// Draws it with its upper left corner there.
+    /// Appends the panel's SVG to `out`, with its upper left corner at `origin`.
     fn draw(&self, out: &mut String, legend: &[LegendEntry], origin: (f64, f64));
 }
 
-/// One figure of everything compared.
+/// A bar chart of one metric, with one bar per compared system.
 pub struct BarPanel {
     pub title: String,
     pub unit: &'static str,
     /// [`LESS_IS_BETTER`] or [`MORE_IS_BETTER`].
     pub better: &'static str,
-    /// In the order of the legend; `None` where it was not measured.
+    /// Values in legend order; `None` if a value was not measured.
     pub bars: Vec<Option<f64>>,
 }
 
-/// One figure of everything compared over a growing load or number.
+/// A line chart of one metric over an increasing load or count, with one line per compared system.
 pub struct LinePanel {
     pub title: String,
     pub unit: &'static str,
-    /// What stands below each point.
+    /// The label below each point.
     pub x_labels: Vec<String>,
-    /// In the order of the legend: for each place the middle with the least and the greatest value; `None` where it was not measured.
+    /// Lines in legend order. Each point is `(median, min, max)`, or `None` if it was not measured.
     pub lines: Vec<Vec<Option<(f64, f64, f64)>>>,
 }
 
 pub const LESS_IS_BETTER: &str = "less is better";
 pub const MORE_IS_BETTER: &str = "more is better";
 
-/// All panels and what belongs to all of them.
+/// A set of panels with a shared title and legend.
 pub struct Chart<P = BarPanel> {
     pub title: String,
     pub legend: Vec<LegendEntry>,
     pub panels: Vec<P>,
-    /// Where it was measured.
+    /// Footer that states where the results were measured.
     pub source: String,
 }
 
-/// Who a bar belongs to.
+/// The name and colour of one compared system.
 pub struct LegendEntry {
     pub name: String,
     pub colour: &'static str,
 }
 
-/// Those that have no colour of their own.
+/// Builds a legend that assigns the default colours in order.
 pub fn default_legend<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<LegendEntry> {
     let colours = [BLUE, LIGHT_BLUE, ORANGE, GREY].into_iter().cycle();
     names.into_iter().zip(colours).map(|(name, colour)| LegendEntry { name: name.to_owned(), colour }).collect()
@@ -62,9 +62,9 @@ pub const GREEN: &str = "#3f8a5b";
 pub const LIGHT_GREEN: &str = "#9ccbae";
 const COLUMNS: usize = 3;
 const PANEL_SIZE: (f64, f64) = (300.0, 210.0);
-/// Inside a panel: where the bars stand.
+/// The plot area within a panel: left, top, width and height.
 const PLOT_AREA: (f64, f64, f64, f64) = (54.0, 46.0, 230.0, 130.0);
-/// Of the legend: its first line, a line, a letter and what is around a name.
+/// Legend layout: top of the first line, line height, character width and padding around a name.
 const LEGEND_LAYOUT: (f64, f64, f64, f64) = (38.0, 18.0, 6.5, 40.0);
 const TICKS: u32 = 4;
 
@@ -95,7 +95,7 @@ impl<P: Draw> Chart<P> {
         out
     }
 
-    /// Where each name of the legend begins: one after the other, on a new line when one is full.
+    /// Returns the position of each legend entry. Entries run left to right and wrap at `width`.
     fn legend_positions(&self, width: f64) -> Vec<(f64, f64)> {
         let (top, line, char_width, padding) = LEGEND_LAYOUT;
         let mut next = (16.0, top);
@@ -165,7 +165,7 @@ impl Draw for LinePanel {
     }
 }
 
-/// A panel's title and its axis, which reaches to the value returned.
+/// Draws a panel's title and y axis. Returns the value at the top of the axis.
 fn draw_axes(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), highest: f64) -> f64 {
     let (left, top, width, height) = (origin.0 + PLOT_AREA.0, origin.1 + PLOT_AREA.1, PLOT_AREA.2, PLOT_AREA.3);
     text(out, origin.0 + 16.0, origin.1 + 18.0, "start", 13.0, title);
@@ -180,7 +180,7 @@ fn draw_axes(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), 
     scale
 }
 
-/// The least of 1, 2, 4, 5, 8 times a power of ten that leaves room above the highest bar.
+/// Returns the smallest of 1, 2, 4, 5 or 8 times a power of ten that leaves space above the highest bar.
 fn axis_max(highest: f64) -> f64 {
     let wanted = (highest * 1.1).max(1e-6);
     let power = 10f64.powf(wanted.log10().floor());
@@ -188,7 +188,7 @@ fn axis_max(highest: f64) -> f64 {
     step.unwrap_or(10.0) * power
 }
 
-/// A number on a bar, no wider than that; counts without a point.
+/// Formats a value to fit the width of a bar. Whole numbers get no decimal point.
 fn bar_label(value: f64) -> String {
     match value {
         value if value >= 100_000.0 => format!("{:.0}k", value / 1000.0),
@@ -197,7 +197,7 @@ fn bar_label(value: f64) -> String {
     }
 }
 
-/// A number on an axis.
+/// Formats an axis tick, abbreviating thousands as "k".
 fn axis_label(value: f64) -> String {
     if value >= 1000.0 { format!("{}k", value / 1000.0) } else { format!("{}", (value * 1e6).round() / 1e6) }
 }
@@ -215,7 +215,7 @@ fn text(out: &mut String, x: f64, y: f64, anchor: &str, size: f64, content: &str
         writeln!(out, "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" font-size=\"{size}\">{content}</text>");
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a handful")]
+#[expect(clippy::cast_precision_loss, reason = "counts are small")]
 fn as_f64(count: usize) -> f64 {
     count as f64
 }

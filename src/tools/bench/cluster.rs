@@ -1,4 +1,4 @@
-//! The cluster behind a NameServer: which queues there are, and the requests every client makes.
+//! Access to the cluster under test: queue discovery, topic creation and the requests that every client sends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,15 +20,16 @@ use crate::protocol::json;
 use crate::protocol::sys_flag::perm;
 use crate::remoting::{Client, Limits, Transport};
 
-/// Java: `mqClientApiTimeout` 3000, but creating topics on a loaded Java broker takes longer.
+/// Longer than Java's `mqClientApiTimeout` of 3000 ms, because creating topics on a loaded Java broker takes longer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A broker registers a new topic at once; a Java NameServer shows it within a second.
+/// How long to wait for the route of a new topic. A broker registers the topic immediately, and a Java NameServer
+/// serves it within a second.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two looks at the route.
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Calls that a connection must have room for besides the lanes': topics are looked up and created so many at a time.
+/// Maximum concurrent control requests, such as topic lookups and creations. A connection must allow this many calls in
+/// addition to those of the workers.
 pub(super) const CONTROL_CALLS_MAX: usize = 256;
-/// Brokers that do not hear that the clients leave find out by themselves.
+/// Time limit for unregistering. A broker that misses the request detects by itself that the clients are gone.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Java: `heartbeatBrokerInterval`.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,30 +40,30 @@ pub(super) struct TargetQueue {
     pub(super) topic: Arc<str>,
     /// Name of the broker.
     pub(super) broker: Arc<str>,
-    /// Where it listens.
+    /// Address of the broker.
     pub(super) address: Arc<str>,
     pub(super) queue: QueueId,
 }
 
-/// What the targets are for.
+/// Whether queues are needed for sending or for consuming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Write,
     Read,
 }
 
-/// Clients of one cluster, as many as there are connections.
+/// The clients of one cluster, one for each of `--connections`.
 pub(super) struct Cluster {
     env: Env,
     pub(super) owner: Arc<str>,
     pub(super) clients: Vec<Client>,
-    /// Ended before the connections are: lanes and heartbeats.
+    /// Worker and heartbeat tasks. They are stopped before the connections are closed.
     pub(super) workers: Tasks,
     namesrvs: Vec<String>,
 }
 
 impl Cluster {
-    /// Nothing is connected yet.
+    /// Creates the clients without connecting them.
     pub(super) fn new(common: &CommonArguments, calls_per_connection: usize, env: &Env) -> Cluster {
         let owner: Arc<str> = "bench".into();
         let transport = Transport::new(Limits { calls_per_connection, ..Limits::default() });
@@ -72,7 +73,7 @@ impl Cluster {
         Cluster { env: env.clone(), owner, clients, workers: env.tasks.child(), namesrvs }
     }
 
-    /// The queues of the topics, first all with the lowest number; topics that nobody has are created on every master.
+    /// Returns the queues of the topics, sorted by queue ID. Topics that do not exist are created on every master.
     pub(super) async fn targets(
         &self,
         common: &CommonArguments,
@@ -99,7 +100,7 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Asks for every topic or queue, [`CONTROL_CALLS_MAX`] at a time.
+    /// Runs `fetch` for every item, at most [`CONTROL_CALLS_MAX`] at a time.
     pub(super) async fn map_concurrently<Of, T>(
         &self,
         items: &[Of],
@@ -124,7 +125,8 @@ impl Cluster {
         Ok(results)
     }
 
-    /// The queues of a topic; those of a new one as soon as so many masters have it, for its route grows broker by broker.
+    /// Returns the queues of a topic. For a new topic, waits until `masters` brokers have it, because its route grows
+    /// one broker at a time.
     async fn queues(
         &self,
         common: &CommonArguments,
@@ -154,7 +156,8 @@ impl Cluster {
         }
     }
 
-    /// The queues of one broker; the error names those that could be meant.
+    /// Keeps only the queues of the broker `name`. If it has none, the error lists the brokers that could be used
+    /// instead.
     async fn filter_by_broker(
         &self,
         name: &str,
@@ -170,13 +173,13 @@ impl Cluster {
             let others: Vec<String> = by_broker(&others).iter().map(|targets| targets[0].broker.to_string()).collect();
             let others = others.join(", ");
             return Err(Error::Arguments(format!(
-                "--broker {name} has no queue of topic {topic}; these have: {others}"
+                "--broker {name} has no queue of topic {topic}; brokers that have one: {others}"
             )));
         }
         Ok(matching)
     }
 
-    /// `None` when the NameServer does not know the topic.
+    /// Fetches the route of a topic. Returns `None` if the NameServer does not know the topic.
     async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
         let operation = "route of the topic";
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
@@ -189,7 +192,7 @@ impl Cluster {
         }
     }
 
-    /// Addresses of the masters that are to have new topics.
+    /// Returns the addresses of the masters on which new topics are created.
     async fn masters(&self, common: &CommonArguments) -> Result<Vec<String>, Error> {
         let brokers = self.brokers(common.broker.as_deref()).await?;
         let masters: Vec<String> = brokers.iter().filter_map(master).map(str::to_owned).collect();
@@ -199,7 +202,7 @@ impl Cluster {
         Ok(masters)
     }
 
-    /// All brokers, or the one of a name.
+    /// Returns all brokers, or only the one named `wanted`.
     async fn brokers(&self, wanted: Option<&str>) -> Result<Vec<BrokerData>, Error> {
         let operation = "brokers of the cluster";
         let command = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
@@ -234,7 +237,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Asks one after the other until one answers, whatever it answers.
+    /// Tries the NameServers in order and returns the first response, whatever its code.
     async fn request_namesrv(&self, operation: &'static str, command: Command) -> Result<(&str, Command), Error> {
         let mut failure = None;
         for address in &self.namesrvs {
@@ -246,7 +249,7 @@ impl Cluster {
         Err(failure.unwrap_or_else(|| Error::Arguments("--namesrv is empty".into())))
     }
 
-    /// Asks a broker over the first connection; the answer must be success.
+    /// Sends a request to a broker over the first connection. Any response other than `SUCCESS` is an error.
     pub(super) async fn request_broker(
         &self,
         operation: &'static str,
@@ -259,7 +262,7 @@ impl Cluster {
         ensure_success(operation, address, response)
     }
 
-    /// One heartbeat of every client to every broker, then one every 30 s until the tasks are cancelled.
+    /// Sends a heartbeat from every client to every broker, and repeats it every 30 s until the tasks are cancelled.
     pub(super) async fn keep_alive(&self, targets: &[TargetQueue], role: &Role) -> Result<(), Error> {
         let addresses = addresses(targets);
         for (index, client) in self.clients.iter().enumerate() {
@@ -277,7 +280,7 @@ impl Cluster {
                     tokio::time::sleep(HEARTBEAT_INTERVAL).await;
                     for address in &addresses {
                         if let Err(error) = client.call(address, heartbeat.clone(), CALL_TIMEOUT).await {
-                            tracing::warn!(%address, %error, "heartbeat");
+                            tracing::warn!(%address, %error, "heartbeat failed; retrying at the next interval");
                         }
                     }
                 }
@@ -293,10 +296,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Tells the brokers that the clients leave. The result of a run does not wait for one that has ended or stands still.
+    /// Unregisters the clients. The wait is limited so that a dead or stalled broker does not hold up the results.
     pub(super) async fn leave(&self, targets: &[TargetQueue], role: &Role) {
         if tokio::time::timeout(LEAVE_TIMEOUT, self.unregister(targets, role)).await.is_err() {
-            tracing::debug!("not all brokers heard that the clients left");
+            tracing::debug!("timed out unregistering the clients from the brokers");
         }
     }
 
@@ -317,14 +320,14 @@ impl Cluster {
             UnregisterClientRequest { client_id: &client_id, producer_group, consumer_group }.encode(&mut command.ext);
             for address in addresses(targets) {
                 if let Err(error) = client.call(&address, command.clone(), CALL_TIMEOUT).await {
-                    tracing::debug!(%address, %error, "unregister");
+                    tracing::debug!(%address, %error, "cannot unregister the client");
                 }
             }
         }
     }
 }
 
-/// What the clients are to the brokers.
+/// The role in which the clients register with the brokers.
 #[derive(Clone, Debug)]
 pub(super) enum Role {
     Producer { run_id: u64, group: String },
@@ -365,7 +368,8 @@ fn addresses(targets: &[TargetQueue]) -> Vec<Arc<str>> {
     addresses
 }
 
-/// Queue by queue and within that broker by broker, so that neighbours in the list are on different brokers.
+/// Lists the queues of a route, sorted by queue ID and then by broker, so that adjacent entries are on different
+/// brokers.
 fn targets(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<TargetQueue> {
     let mut targets = Vec::new();
     for data in &route.queue_datas {
@@ -387,7 +391,7 @@ fn targets(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<Targ
     targets
 }
 
-/// Targets by broker, the brokers in the order of their names.
+/// Groups targets by broker, in the order of the broker names.
 pub(super) fn by_broker(targets: &[TargetQueue]) -> Vec<Vec<TargetQueue>> {
     let mut brokers: BTreeMap<&str, Vec<TargetQueue>> = BTreeMap::new();
     for target in targets {

@@ -1,10 +1,10 @@
-//! The end of a load that is counted instead of timed.
+//! Completion signal for a load that ends after a number of messages instead of a duration.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-/// Told when the last lane has done its share. Loads that only time ends never finish.
+/// Signals when the last worker has finished its share. It never fires for a load that is limited only by time.
 #[derive(Debug)]
 pub(super) struct Completion {
     remaining_workers: AtomicUsize,
@@ -12,19 +12,18 @@ pub(super) struct Completion {
 }
 
 impl Completion {
-    /// So many lanes have work.
     pub(super) fn new(workers: usize) -> Completion {
         Completion { remaining_workers: AtomicUsize::new(workers), notify: Notify::new() }
     }
 
-    /// Of one lane, once.
+    /// Marks one worker as finished. Each worker must call this at most once.
     pub(super) fn worker_done(&self) {
         if self.remaining_workers.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.notify.notify_one();
         }
     }
 
-    /// Returns when all lanes are done; to one waiter, once.
+    /// Waits until all workers have finished. Only one caller is woken, and only once.
     pub(super) async fn wait(&self) {
         self.notify.notified().await;
     }

@@ -1,4 +1,4 @@
-//! Lanes that read: one per queue, with long polls.
+//! Consumer workers: one per queue, using long polls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::remoting::{CallError, Client};
 const SUSPEND_TIME: Duration = Duration::from_secs(15);
 /// Java: `consumerTimeoutMillisWhenSuspend`.
 const PULL_TIMEOUT: Duration = Duration::from_secs(30);
-/// After an answer that is neither messages nor "nothing new".
+/// Pause after a failed pull. A response with no new messages is not a failure.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// Reads one queue.
@@ -34,7 +34,7 @@ struct Worker {
     env: Env,
     workers: Tasks,
     client: Client,
-    /// Of the broker, and of the connection to it.
+    /// The broker index and the connection index.
     recorder_key: (usize, usize),
     target: TargetQueue,
     topic: String,
@@ -42,12 +42,12 @@ struct Worker {
     messages_max: i32,
     next_offset: QueueOffset,
     recorders: Arc<Recorders>,
-    /// With `--drain`: the end of the queue at the start, until it is read.
+    /// With `--drain`, the queue's max offset at the start. Cleared once the worker reaches it.
     drain_until: Option<QueueOffset>,
     completion: Arc<Completion>,
 }
 
-/// Starts one lane per queue; they run until the tasks are cancelled.
+/// Starts one worker per queue. The workers run until their tasks are cancelled.
 pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<RunningLoad, Error> {
     let shared = &arguments.shared;
     let cluster = Cluster::new(shared, 1024, env);
@@ -87,7 +87,7 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
     Ok(RunningLoad { cluster, targets, role, recorders, completion, sending: None })
 }
 
-/// Where the group stands in a queue, or where it begins.
+/// Returns the group's consumer offset for a queue, or the `--from` position if it has none.
 async fn first_offset(
     cluster: &Cluster,
     arguments: &ConsumeArguments,
@@ -102,7 +102,7 @@ async fn first_offset(
         set_zero_if_not_found: Some(false),
     };
     header.encode(&mut command.ext);
-    let operation = "progress of the group";
+    let operation = "consumer offset of the group";
     match cluster.request_broker(operation, &target.address, command).await {
         Ok(response) => return decode_offset(operation, target, &response),
         Err(Error::Refused { code: response::QUERY_NOT_FOUND, .. }) => {}
@@ -111,7 +111,7 @@ async fn first_offset(
     boundary_offset(cluster, arguments, target, arguments.from).await
 }
 
-/// One of the two ends of a queue.
+/// Fetches the min or max offset of a queue.
 async fn boundary_offset(
     cluster: &Cluster,
     arguments: &ConsumeArguments,
@@ -120,8 +120,8 @@ async fn boundary_offset(
 ) -> Result<QueueOffset, Error> {
     let topic = &arguments.shared.topic;
     let (operation, code) = match position {
-        StartPosition::First => ("first offset", request::GET_MIN_OFFSET),
-        StartPosition::Last => ("last offset", request::GET_MAX_OFFSET),
+        StartPosition::First => ("min offset", request::GET_MIN_OFFSET),
+        StartPosition::Last => ("max offset", request::GET_MAX_OFFSET),
     };
     let mut command = Command { code, ..Command::default() };
     MaxOffsetRequest { topic, queue_id: target.queue, ..MaxOffsetRequest::default() }.encode(&mut command.ext);
@@ -142,7 +142,7 @@ impl Worker {
         }
         let committed = self.client.oneway(&self.target.address, self.commit_request()).await;
         if let Err(error) = committed {
-            tracing::debug!(%error, "progress");
+            tracing::debug!(%error, "cannot commit the consumer offset");
         }
     }
 
@@ -159,7 +159,7 @@ impl Worker {
         }
     }
 
-    /// Counts what came and moves on; false when something is wrong.
+    /// Records a pull result and advances the offset. Returns false if the pull failed.
     fn handle_response(&mut self, response: &Result<Command, CallError>) -> bool {
         let Ok(command) = response else { return self.record_error(failure_reason(response)) };
         let next = match PullResponse::decode(&command.ext) {

@@ -1,17 +1,19 @@
-//! What brokers, containers and NameServers are started with, ours and Java's: the same files for both where that is possible.
+//! Configuration files and commands that start brokers, containers and NameServers. mqcontainer and Java use the same
+//! files where possible.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A broker in a stock Java file that both implementations read; everything it does not say has Java's default.
+/// The settings of a standard Java broker `.conf` file, which both implementations read. All other keys keep Java's
+/// defaults.
 pub struct Broker<'a> {
     pub name: &'a str,
     pub id: usize,
     pub port: u16,
     pub namesrv: &'a str,
     pub store: &'a Path,
-    /// Lines besides, in Java's spelling.
+    /// Additional lines, in Java properties syntax.
     pub extra_lines: &'a str,
 }
 
@@ -26,7 +28,8 @@ impl Broker<'_> {
     }
 }
 
-/// A container of ours with brokers of such files; with `/metrics` if there is an address for it.
+/// Returns an mqcontainer configuration that includes the broker files `confs`. It serves `/metrics` if `http` is
+/// given.
 pub fn container(port: u16, namesrv: &str, confs: &[PathBuf], http: Option<&str>) -> String {
     let mut text =
         format!("[container]\nlistenPort = {port}\nnamesrvAddr = \"{namesrv}\"\nbindAddress = \"127.0.0.1\"\n");
@@ -39,7 +42,7 @@ pub fn container(port: u16, namesrv: &str, confs: &[PathBuf], http: Option<&str>
     text
 }
 
-/// A container of ours without brokers, for its NameServer.
+/// Returns an mqcontainer configuration with a NameServer and no brokers.
 pub fn namesrv(container_port: u16, port: u16, dir: &Path) -> String {
     let address = format!("127.0.0.1:{port}");
     let kv = dir.join("kvConfig.json");
@@ -47,13 +50,14 @@ pub fn namesrv(container_port: u16, port: u16, dir: &Path) -> String {
     format!("{container}\n[namesrv]\nlistenPort = {port}\nkvConfigPath = \"{}\"\n", kv.display())
 }
 
-/// Java's container with the same brokers.
+/// Returns a Java container configuration for the broker files `confs`.
 pub fn java_container(port: u16, namesrv: &str, confs: &[PathBuf]) -> String {
     let paths: Vec<String> = confs.iter().map(|conf| conf.display().to_string()).collect();
     format!("listenPort={port}\nnamesrvAddr={namesrv}\nbrokerConfigPaths={}\n", paths.join(":"))
 }
 
-/// A program of Java's with the virtual machine's own defaults, and a home of its own for RocketMQ's log files.
+/// Builds the command that runs a Java class with default JVM options and a separate home directory for RocketMQ's log
+/// files.
 pub fn java(class_path: &str, class: &str, conf: &Path, home: &Path) -> Command {
     let mut command = Command::new("java");
     command
@@ -65,5 +69,5 @@ pub fn java(class_path: &str, class: &str, conf: &Path, home: &Path) -> Command 
     command
 }
 
-/// The container's class.
+/// The main class of the Java container.
 pub const JAVA_CONTAINER_CLASS: &str = "org.apache.rocketmq.container.BrokerContainerStartup";

@@ -1,7 +1,7 @@
-//! What happened in some time on some connections; two of them merge into one.
+//! Statistics for one time interval on a set of connections. Intervals can be merged.
 //!
-//! A request that is open when a run ends counts with its age, and so do those that it kept from being sent ([`IntervalStats::finalize`]): a
-//! server that stands still at the end would look fast otherwise.
+//! A request that is still in flight when a run ends is recorded with its age as latency, and so are the requests that
+//! it delayed ([`IntervalStats::finalize`]). Otherwise a server that stalls at the end would appear fast.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,46 +11,46 @@ use hdrhistogram::Histogram;
 
 use super::schedule::Overdue;
 
-/// Latencies are kept to three digits up to this; longer ones count as this.
+/// Latencies up to this limit are recorded with three significant digits. Longer ones are clamped to it.
 const LATENCY_MAX: Duration = Duration::from_secs(3_600);
-/// Different errors that are told apart; codes come from the network.
+/// Maximum number of distinct error reasons. A limit is needed because response codes come from the network.
 const ERRORS_MAX: usize = 64;
-/// An interval holds 190 KB.
+/// Limits the number of recorders, because each one holds 190 KB.
 const RECORDERS_MAX: usize = 64;
-/// Brokers that are told apart; what the others do counts together.
+/// Maximum number of brokers with separate statistics. Any further brokers share the last slot.
 pub(super) const BROKERS_MAX: usize = 128;
-/// Ages that stand for requests that were never sent, however many they are.
+/// Maximum number of distinct ages recorded to represent requests that were never sent.
 const AGE_SAMPLES_MAX: u64 = 10_000;
 
 /// Counts and latencies.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct IntervalStats {
-    /// Messages sent and acknowledged (one way: sent), or received.
+    /// Messages sent and acknowledged (only sent, in one-way mode), or received.
     pub(super) messages: u64,
-    /// Bytes of their bodies.
+    /// Total body bytes of those messages.
     pub(super) bytes: u64,
-    /// Requests answered with success.
+    /// Successful requests.
     pub(super) requests: u64,
-    /// Requests that were not, by reason.
+    /// Failed requests, by reason.
     pub(super) errors: BTreeMap<String, u64>,
     /// Requests that the load generator itself sent late.
     pub(super) late: u64,
-    /// In microseconds.
+    /// Latencies in microseconds.
     latency: Histogram<u64>,
-    /// How long requests had no answer when the run ended.
+    /// Ages of the requests that were in flight when the run ended.
     in_flight: Vec<Duration>,
 }
 
-/// Requests that had no answer when the run ended, the ordinary ones among them.
+/// The requests that were in flight when the run ended, including those of normal age.
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
 pub(super) struct InFlightAtEnd {
     pub(super) requests: u64,
     pub(super) oldest_us: u64,
-    /// No request that was answered took so long.
+    /// Whether the oldest of them had waited longer than any recorded latency.
     pub(super) is_unusual: bool,
 }
 
-/// Points of a distribution.
+/// Summary of a latency distribution.
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
 pub(super) struct Percentiles {
     pub(super) p50_us: u64,
@@ -78,29 +78,27 @@ impl IntervalStats {
         }
     }
 
-    /// One request with success.
     pub(super) fn record_success(&mut self, messages: u64, bytes: u64) {
         self.requests += 1;
         self.messages += messages;
         self.bytes += bytes;
     }
 
-    /// How long something took.
+    /// Records a latency sample.
     pub(super) fn latency(&mut self, elapsed: Duration) {
         self.latency.saturating_record(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// One request that was sent late.
+    /// Counts a request that was sent late.
     pub(super) fn late(&mut self) {
         self.late += 1;
     }
 
-    /// One request without success.
     pub(super) fn record_error(&mut self, reason: &str) {
         self.add_errors(reason, 1);
     }
 
-    /// Of one-way messages so many were stored; the others were no success.
+    /// Limits the count of one-way messages to the number that the broker stored. The remaining requests become errors.
     pub(super) fn limit_to_stored(&mut self, stored: u64, reason: &str) {
         let lost = self.messages.saturating_sub(stored);
         if lost > 0 {
@@ -111,13 +109,16 @@ impl IntervalStats {
         }
     }
 
-    /// One request that has no answer yet as the run ends.
+    /// Records the age of a request that is still in flight when the run ends.
     pub(super) fn in_flight(&mut self, age: Duration) {
         self.in_flight.push(age);
     }
 
-    /// At the end: what is open counts. A request younger than the ordinary one says nothing. An older one counts with its age, and so do those
-    /// that could not be sent for it: in an open loop what was due, in a closed loop as many as would have been answered meanwhile.
+    /// Adds unfinished requests to the latencies at the end of a run.
+    ///
+    /// A request younger than the median latency carries no information and is ignored. An older one is recorded with
+    /// its age, and so are the requests that it delayed: in an open loop those that were due, and in a closed loop as
+    /// many as would have completed in that time.
     pub(super) fn finalize(&mut self, is_open_loop: bool, overdue: Option<Overdue>) -> InFlightAtEnd {
         let micros = |age: Duration| u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
         let (median_us, longest) = (self.latency.value_at_quantile(0.5), self.latency.max());
@@ -133,7 +134,7 @@ impl IntervalStats {
         InFlightAtEnd { requests: ages.len() as u64, oldest_us, is_unusual: oldest_us > longest }
     }
 
-    /// So many requests, one after the other, of which the first has waited since `oldest` and the next would follow now.
+    /// Records `count` ages, evenly spaced from `oldest` microseconds down towards zero.
     fn record_ages(&mut self, oldest: u64, count: u64) {
         let steps = count.min(AGE_SAMPLES_MAX);
         for step in 0..steps {
@@ -147,12 +148,12 @@ impl IntervalStats {
         *self.errors.entry(if known { reason } else { "other" }.to_owned()).or_default() += count;
     }
 
-    /// All requests without success.
+    /// Returns the total number of failed requests.
     pub(super) fn failed(&self) -> u64 {
         self.errors.values().sum()
     }
 
-    /// Adds what happened in `other`.
+    /// Adds the counts and latencies of `other`.
     pub(super) fn merge(&mut self, other: &IntervalStats) {
         self.messages += other.messages;
         self.bytes += other.bytes;
@@ -166,7 +167,7 @@ impl IntervalStats {
         debug_assert!(added.is_ok(), "all intervals have the same bounds");
     }
 
-    /// Nothing happened yet, without giving memory back.
+    /// Resets the statistics and keeps the histogram's memory.
     fn clear(&mut self) {
         self.messages = 0;
         self.bytes = 0;
@@ -174,11 +175,11 @@ impl IntervalStats {
         self.late = 0;
         self.errors.clear();
         self.in_flight.clear();
-        // `clear` would keep the greatest value seen.
+        // `Histogram::clear` would keep the maximum value.
         self.latency.reset();
     }
 
-    /// `None` when no latency was measured.
+    /// Returns `None` if no latency was recorded.
     pub(super) fn percentiles(&self) -> Option<Percentiles> {
         let at = |quantile| self.latency.value_at_quantile(quantile);
         (!self.latency.is_empty()).then(|| Percentiles {
@@ -192,11 +193,11 @@ impl IntervalStats {
     }
 }
 
-/// Several intervals for each broker, so that lanes of different connections do not wait for each other.
+/// Several `IntervalStats` per broker, so that workers of different connections do not contend for one lock.
 #[derive(Debug)]
 pub(super) struct Recorders {
     brokers: usize,
-    /// Those of one broker stand side by side.
+    /// The entries of one broker are contiguous.
     intervals: Vec<Mutex<IntervalStats>>,
 }
 
@@ -207,14 +208,14 @@ impl Recorders {
         Recorders { brokers, intervals: (0..brokers * per_broker).map(|_| Mutex::new(IntervalStats::new())).collect() }
     }
 
-    /// Records on behalf of a connection to a broker.
+    /// Applies `update` to the statistics of the given broker and connection.
     pub(super) fn record(&self, (broker, connection): (usize, usize), update: impl FnOnce(&mut IntervalStats)) {
         let per_broker = self.intervals.len() / self.brokers;
         let index = broker.min(self.brokers - 1) * per_broker + connection % per_broker;
         update(&mut self.intervals[index].lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// What happened since the last call, broker by broker.
+    /// Returns the statistics of each broker since the previous call, and resets them.
     pub(super) fn take(&self) -> Vec<IntervalStats> {
         let sum = |recorders: &[Mutex<IntervalStats>]| {
             let mut sum = IntervalStats::new();
@@ -229,7 +230,7 @@ impl Recorders {
     }
 }
 
-/// All brokers together.
+/// Merges the statistics of all brokers.
 pub(super) fn sum(brokers: &[IntervalStats]) -> IntervalStats {
     let mut sum = IntervalStats::new();
     brokers.iter().for_each(|broker| sum.merge(broker));
@@ -305,7 +306,7 @@ mod tests {
         assert_eq!((taken.len(), taken[BROKERS_MAX - 1].messages), (BROKERS_MAX, 2));
     }
 
-    /// A server that answers in 1 ms stands still for the last 2.7 of 6 seconds.
+    /// A server that responds in 1 ms stalls for the last 2.7 of 6 seconds.
     #[test]
     fn a_stall_at_the_end_of_the_run_counts_as_latency() {
         let check = |is_open_loop, open: usize, overdue, expected: std::ops::Range<u64>| {
@@ -327,7 +328,7 @@ mod tests {
         (0..10).for_each(|_| sent.record_success(32, 320));
         let all = sent.clone();
         sent.limit_to_stored(400, "refused");
-        assert_eq!(sent, all, "somebody else may send too");
+        assert_eq!(sent, all, "extra stored messages may come from another producer");
         sent.limit_to_stored(96, "refused");
         assert_eq!((sent.messages, sent.bytes, sent.requests, sent.errors["refused"]), (96, 960, 3, 7));
         sent.limit_to_stored(0, "refused");

@@ -1,4 +1,4 @@
-//! Where a result was measured, and with which source.
+//! The machine and source revision that a result was measured with.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::env::Disk;
 
-/// The machine under the load generator.
+/// The machine that runs the load generator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Machine {
     pub(super) cpu: String,
@@ -16,7 +16,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// What the kernel says; "unknown" where it says nothing.
+    /// Reads the description from `/proc`. Missing values are reported as "unknown".
     pub(super) fn read(disk: &dyn Disk) -> Machine {
         let text = |path: &str| {
             let content = disk.read(Path::new(path)).unwrap_or_default();
@@ -36,7 +36,8 @@ fn model(cpuinfo: &str) -> Option<String> {
     line.split_once(':').map(|(_, model)| model.trim().to_owned())
 }
 
-/// The commit of the source this program was built from, with "-dirty" when it was changed; "unknown" without git or without the source.
+/// Returns the commit of the source tree that this program was built from, with "-dirty" if the tree has changes.
+/// Returns "unknown" if git or the source tree is missing.
 pub(super) fn revision() -> String {
     let git = Command::new("git")
         .args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty", "--abbrev=12", "--exclude=*"])

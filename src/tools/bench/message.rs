@@ -1,4 +1,5 @@
-//! What is sent: bodies of random bytes, the properties a Java client sets, and the header of SEND_MESSAGE_V2.
+//! Construction of send requests: random bodies, the properties that a Java client sets, and the `SEND_MESSAGE_V2`
+//! header.
 
 use bytes::{Bytes, BytesMut};
 
@@ -14,38 +15,39 @@ use crate::protocol::properties::{self, key};
 /// `TopicValidator#AUTO_CREATE_TOPIC_KEY_TOPIC`.
 const DEFAULT_TOPIC: &str = "TBW102";
 
-/// Makes requests. Bodies are slices of one block of random bytes: nothing is compressible, nothing is copied.
+/// Builds send requests. Bodies are slices of one block of random bytes, so they are incompressible and need no
+/// copying.
 #[derive(Debug)]
 pub(super) struct RequestBuilder {
     group: String,
     shape: RequestShape,
     random_bytes: Bytes,
-    /// Told apart from all other runs.
+    /// Distinguishes the message IDs of this run from those of other runs.
     run_id: u64,
 }
 
-/// What requests look like.
+/// The parameters shared by all send requests of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestShape {
-    /// Queues of a topic that is created by sending.
+    /// Queue count for a topic that the broker creates automatically on a send.
     pub(super) queues: i32,
-    /// Messages of one request.
+    /// Messages per request.
     pub(super) batch: u32,
-    /// Bytes of a body.
+    /// Range of body sizes in bytes.
     pub(super) sizes: SizeRange,
-    /// Whether messages say when they were sent.
+    /// Whether messages carry the `BENCH_SENT` property.
     pub(super) send_time: bool,
 }
 
-/// The property with the time a message was due or sent, microseconds since the Unix epoch.
+/// Name of the property that holds the time when a message was due or sent, in microseconds since the Unix epoch.
 pub(super) const SENT_TIME_PROPERTY: &str = "BENCH_SENT";
 
-/// When a request is made.
+/// The timestamps of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SendTimes {
-    /// Its messages are born.
+    /// The born timestamp of its messages.
     pub(super) born: Millis,
-    /// It was due, or is sent: microseconds since the Unix epoch.
+    /// The time when the request was due or sent, in microseconds since the Unix epoch.
     pub(super) due_us: i64,
 }
 
@@ -57,12 +59,12 @@ impl RequestBuilder {
         RequestBuilder { group: group.to_owned(), shape, random_bytes: random_bytes.into(), run_id }
     }
 
-    /// Messages in one request.
+    /// Returns the number of messages per request.
     pub(super) fn messages(&self) -> u64 {
         u64::from(self.shape.batch)
     }
 
-    /// Request `number` and the bytes of its bodies.
+    /// Builds the request with the given sequence number. Also returns the total size of its message bodies.
     pub(super) fn request(&self, number: u64, target: &TargetQueue, now: SendTimes) -> (Command, u64) {
         if self.shape.batch > 1 {
             return self.batch_request(number, target, now);
@@ -83,7 +85,7 @@ impl RequestBuilder {
             let properties = self.properties(number, now);
             let message = BatchMessage { flag: 0, body: &body, properties: properties.as_bytes() };
             let encoded = batch::encode(&message, &mut encoded);
-            debug_assert!(encoded.is_ok(), "two short properties");
+            debug_assert!(encoded.is_ok(), "the few short properties are within the length limit");
         }
         (self.command(request::SEND_BATCH_MESSAGE, "", target, now, encoded.freeze()), bytes)
     }
@@ -107,7 +109,8 @@ impl RequestBuilder {
         command
     }
 
-    /// Sizes are spread evenly over the range, the same in every run.
+    /// Returns the body of message `number`. Sizes are uniformly distributed over the range and are the same in every
+    /// run.
     fn body(&self, number: u64) -> Bytes {
         let span = (self.shape.sizes.max - self.shape.sizes.min + 1) as u64;
         let length = self.shape.sizes.min + usize::try_from(mix(number) % span).unwrap_or(0);
@@ -124,7 +127,7 @@ impl RequestBuilder {
     }
 }
 
-/// SplitMix64's finaliser: numbers that look random, one for each number.
+/// The SplitMix64 finaliser, which maps each number to a distinct pseudo-random number.
 fn mix(number: u64) -> u64 {
     let mut z = number.wrapping_add(0x9E37_79B9_7F4A_7C15);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -1,24 +1,26 @@
-//! The load generator behind `mqcontainer bench`: a client of any RocketMQ cluster, ours or Java's, that measures.
+//! The load generator of `mqcontainer bench`: a client that measures any RocketMQ cluster, mqcontainer or Java.
 //!
 //! ```text
-//! arguments --checked--> Load      cluster (105, 106, 17, 34) --> targets: the queues of a topic
+//! arguments --validated--> Workload    cluster (request codes 105, 106, 17, 34) --> targets: a topic's queues
 //!                          |
-//!      connections x in flight = lanes, one task each:  send | consume ---call---> brokers
-//!                          |      schedule: when is the next one due
+//!      connections x in flight = workers, one task each:  send | consume ---call---> brokers
+//!                          |      schedule: when the next request is due
 //!                          v
 //!        recorders, one per connection --every second--> progress --> report: table, JSON
-//!                                        env::Usage of the server's processes
+//!                                        env::Usage of the server processes
 //! ```
 //!
 //! Invariants:
-//! - In open loop a latency counts from the moment a request was due, however long it waited for a free lane (coordinated omission). What the
-//!   generator itself was late by, with lanes free, is no server's latency.
-//! - Seconds of the warm-up are shown and counted nowhere else; server CPU is read at both ends of the measured time.
-//! - Memory does not grow with the number of messages: histograms, counts by code, one line per second.
+//! - In an open loop, latency is measured from the time a request was due, however long it waited for a free worker.
+//!   This avoids coordinated omission. Delay caused by the generator itself while workers were free is not counted.
+//! - The warm-up appears only in the progress output. Server CPU is read at the start and end of the measurement.
+//! - Memory does not grow with the number of messages: only histograms, counts by code and one sample per second are
+//!   kept.
 //!
-//! `colocated` starts brokers itself and compares them under such loads.
+//! `colocated` starts its own brokers and compares them under these loads.
 //!
-//! `schedule`, `interval`, `warmth`, `message` and `report` are pure. Must not know: brokers' inside, stores, the container.
+//! `schedule`, `interval`, `steady_state`, `message` and `report` are pure. This module must not depend on broker
+//! internals, stores or the container.
 
 mod arguments;
 #[doc(hidden)]
@@ -46,55 +48,55 @@ mod stored_count;
 pub use arguments::Arguments;
 pub use run::run;
 
-/// Why nothing was measured.
+/// The reasons why a benchmark can fail.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Options that do not go together.
+    /// The options are invalid or conflict with each other.
     #[error("{0}")]
     Arguments(String),
-    /// The threads or signals of the load generator.
+    /// The load generator could not set up its threads, signal handlers or server processes.
     #[error("cannot start: {0}")]
     Start(#[source] std::io::Error),
-    /// A request that must work before load can begin.
+    /// A request that must succeed before the load can start got no response.
     #[error("{what} at {address}: {source}")]
     Call {
-        /// What was asked.
+        /// The purpose of the request.
         what: &'static str,
-        /// Whom.
+        /// The server's address.
         address: String,
-        /// Why it got no answer.
+        /// The reason why there was no response.
         #[source]
         source: crate::remoting::CallError,
     },
-    /// It was answered, but not with success.
+    /// A server responded with an error code.
     #[error("{what} at {address}: code {code} {}: {remark}", crate::protocol::codes::response_name(*.code).unwrap_or("unknown"))]
     Refused {
-        /// What was asked.
+        /// The purpose of the request.
         what: &'static str,
-        /// Whom.
+        /// The server's address.
         address: String,
-        /// The code of the answer.
+        /// The response code.
         code: i32,
-        /// Its remark.
+        /// The response's remark.
         remark: String,
     },
-    /// An answer that cannot be read.
+    /// A response could not be decoded.
     #[error("{what} at {address}: {reason}")]
     Malformed {
-        /// What was asked.
+        /// The purpose of the request.
         what: &'static str,
-        /// Whom.
+        /// The server's address.
         address: String,
-        /// What is wrong with it.
+        /// The decoding error.
         reason: String,
     },
-    /// The NameServer knows no master that could take the topic.
+    /// The NameServer knows no master on which the topic could be created.
     #[error("the NameServer {namesrv} knows no master broker")]
     NoBroker {
-        /// Its address.
+        /// The NameServer's address.
         namesrv: String,
     },
-    /// The topic was created but no route to it came up.
+    /// The topic's route has no usable queue, or did not appear in time after the topic was created.
     #[error("topic {topic} has no {access} queue at {namesrv} after {waited_s} s")]
     NoQueue {
         /// The topic.
@@ -103,29 +105,29 @@ pub enum Error {
         access: &'static str,
         /// The NameServer.
         namesrv: String,
-        /// How long was waited.
+        /// The time spent waiting for the route, in seconds.
         waited_s: u64,
     },
-    /// The process named by `--server-pid` cannot be looked at.
+    /// A process given with `--server-pid` cannot be inspected.
     #[error("--server-pid {pid}: {source}")]
     Server {
-        /// The process.
+        /// The process ID.
         pid: u32,
-        /// The kernel's reason.
+        /// The operating system error.
         #[source]
         source: std::io::Error,
     },
-    /// The result could not be kept.
+    /// A file could not be written.
     #[error("cannot write {path}: {source}")]
     Write {
         /// The file.
         path: String,
-        /// The kernel's reason.
+        /// The operating system error.
         #[source]
         source: std::io::Error,
     },
-    /// Not one request got through.
-    #[error("nothing was answered with success: {reasons}")]
+    /// No request succeeded.
+    #[error("no request succeeded: {reasons}")]
     NothingDone {
         /// Errors with their counts.
         reasons: String,

@@ -1,4 +1,4 @@
-//! Looks at the recorders every second: first the warm-up, then the time that counts.
+//! Monitoring of a run: samples the recorders every second, during the warm-up and then during the measurement.
 
 use std::time::Duration;
 
@@ -14,20 +14,21 @@ use super::steady_state::SteadyStateDetector;
 use crate::env::{Env, Usage};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// A server that is not steady by then is measured as it is. A DLedger group of Java's on two cores takes a million messages in a quarter of an hour.
+/// Time limit for `--warmup steady`, after which the measurement starts anyway. A Java DLedger group on two cores needs
+/// a quarter of an hour for a million messages.
 const STEADY_WARMUP_MAX: Duration = Duration::from_secs(1_800);
 
-/// What was seen in the time that counts.
+/// The data collected during the measurement.
 pub(super) struct Measurement {
-    /// Broker by broker.
+    /// Statistics for each broker.
     pub(super) brokers: Vec<(IntervalStats, InFlightAtEnd)>,
     pub(super) total: IntervalStats,
     pub(super) elapsed: Duration,
     pub(super) warmup: Duration,
     pub(super) seconds: Vec<SecondSample>,
-    /// At its beginning and its end.
+    /// Resource usage of the servers at the start and end of the measurement.
     pub(super) server: Option<(Usage, ResourceUsage)>,
-    /// This process, at the same moments; `None` without `/proc`.
+    /// Resource usage of this process at the start and end of the measurement; `None` without `/proc`.
     pub(super) generator: Option<(Usage, Usage)>,
 }
 
@@ -39,7 +40,7 @@ pub(super) struct Monitor<'r> {
     servers: Servers,
     interrupt: Signal,
     interrupted: bool,
-    /// Whether progress is shown.
+    /// Whether to print a progress line to stderr every second.
     show_progress: bool,
 }
 
@@ -55,7 +56,7 @@ impl<'r> Monitor<'r> {
         Ok(Monitor { env, load, finished: false, servers, interrupt, interrupted: false, show_progress })
     }
 
-    /// Load that does not count; returns how long it took.
+    /// Waits for the warm-up to finish and returns its duration.
     pub(super) async fn warm_up(&mut self, warmup: Warmup) -> Result<Duration, Error> {
         let started_at = self.env.clock.monotonic();
         let show_progress = self.show_progress;
@@ -67,7 +68,9 @@ impl<'r> Monitor<'r> {
         match warmup {
             Warmup::Time(time) => drop(self.run_phase(time, |second, _, _| (show(second), true).1).await),
             Warmup::Steady if self.servers.is_empty() => {
-                return Err(Error::Arguments("--warmup steady looks at the processes of --server-pid".into()));
+                return Err(Error::Arguments(
+                    "--warmup steady needs the server processes to watch: give --server-pid".into(),
+                ));
             }
             Warmup::Steady => {
                 let (mut detector, mut messages) = (SteadyStateDetector::default(), 0);
@@ -83,7 +86,8 @@ impl<'r> Monitor<'r> {
         Ok(self.env.clock.monotonic().saturating_sub(started_at))
     }
 
-    /// Returns after both times, or after Ctrl-C or the end of a counted load with what there is. The load has ended then.
+    /// Runs the warm-up and the measurement, then stops the load. Returns early, with the data so far, on Ctrl-C or
+    /// when a load limited by message count completes.
     pub(super) async fn measure(mut self, warmup: Warmup, duration: Duration) -> Result<Measurement, Error> {
         let warmup = self.warm_up(warmup).await?;
         let before = self.servers.sample();
@@ -123,7 +127,8 @@ impl<'r> Monitor<'r> {
         Ok(Measurement { brokers, total, elapsed, warmup, seconds, server, generator })
     }
 
-    /// One look a second, as long as it is wanted; returns the sum of what was seen, broker by broker.
+    /// Samples once a second for `length`, or until `should_continue` returns false. Returns the totals for each
+    /// broker.
     async fn run_phase(
         &mut self,
         length: Duration,

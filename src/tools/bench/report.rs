@@ -1,4 +1,4 @@
-//! The result: one structure, written as a table for people and as JSON for programs.
+//! The result of a run, rendered as a text table or as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,29 +12,29 @@ use super::progress::Measurement;
 use super::servers::ResourceUsage;
 use crate::env::Usage;
 
-/// One run. Times are microseconds, sizes bytes, unless the name says else.
+/// The result of one run. Times are in microseconds and sizes in bytes, unless a field's name gives another unit.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Report {
     /// "send" or "consume".
     pub(super) load: &'static str,
-    /// When it ended, RFC 3339.
+    /// End time of the run, in RFC 3339 format.
     pub(super) date: String,
     /// Commit of the load generator.
     pub(super) revision: String,
     pub(super) machine: Machine,
     pub(super) settings: Settings,
     pub(super) result: Totals,
-    /// The same of each broker.
+    /// Totals for each broker.
     pub(super) brokers: Vec<BrokerTotals>,
-    /// The processes of `--server-pid`, added up.
+    /// Total resource usage of the `--server-pid` processes.
     pub(super) server: Option<ServerUsage>,
-    /// The load generator itself, so that a figure it limits is not taken for the server's.
+    /// CPU usage of the load generator, which shows whether the generator rather than the server limited the result.
     pub(super) generator: Option<GeneratorUsage>,
-    /// One for each second of the measured time.
+    /// One sample for each second of the measurement.
     pub(super) seconds: Vec<SecondSample>,
 }
 
-/// What was asked for.
+/// The settings of the run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Settings {
     pub(super) namesrv: String,
@@ -46,14 +46,14 @@ pub(super) struct Settings {
     pub(super) messages_per_request: u32,
     pub(super) size_min: Option<usize>,
     pub(super) size_max: Option<usize>,
-    /// Messages a second; absent: closed loop.
+    /// Messages per second; `None` for a closed loop.
     pub(super) rate: Option<f64>,
     pub(super) group: Option<String>,
     pub(super) warmup_s: f64,
     pub(super) duration_s: f64,
 }
 
-/// Sums over the measured time.
+/// Totals over the measurement.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Totals {
     pub(super) elapsed_s: f64,
@@ -65,14 +65,13 @@ pub(super) struct Totals {
     pub(super) sent_late: u64,
     pub(super) messages_per_s: f64,
     pub(super) mib_per_s: f64,
-    /// Sends: from due or sent to answered; what is open at the end counts with its age. Receives: from a message's birth (milliseconds) to its
-    /// arrival.
+    /// For sends, the time from when a request was due or sent to its response. Requests in flight at the end count
+    /// with their age. For consumed messages, the time from the born timestamp (millisecond resolution) to arrival.
     pub(super) latency: Option<Percentiles>,
-    /// Sends without an answer when time was over.
+    /// Sends that had no response when the measurement ended.
     pub(super) open_at_end: InFlightAtEnd,
 }
 
-/// What one broker did.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct BrokerTotals {
     pub(super) name: String,
@@ -80,33 +79,33 @@ pub(super) struct BrokerTotals {
     pub(super) result: Totals,
 }
 
-/// The server's processes over the measured time.
+/// Resource usage of the server processes during the measurement.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct ServerUsage {
     pub(super) cpu_s: f64,
     pub(super) cpu_us_per_message: Option<f64>,
-    /// At the end, each process by itself.
+    /// Sum of the processes' resident memory at the end.
     pub(super) rss_bytes: u64,
-    /// At the end, what they need together: pages that they share count once (PSS).
+    /// Total memory at the end, with shared pages counted once (PSS).
     pub(super) pss_bytes: Option<u64>,
-    /// At the end.
+    /// Thread count at the end.
     pub(super) threads: u64,
-    /// Processes that ended during the run.
+    /// IDs of the processes that exited during the run.
     pub(super) ended: Vec<u32>,
 }
 
-/// The load generator over the measured time.
+/// CPU usage of the load generator during the measurement.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct GeneratorUsage {
     pub(super) cpu_s: f64,
-    /// CPU time over time: how many cores it kept busy.
+    /// Average number of busy cores: CPU time divided by elapsed time.
     pub(super) cores: f64,
 }
 
-/// One look.
+/// The statistics of one sampling interval, normally a second.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct SecondSample {
-    /// Its end, seconds from the start of its phase.
+    /// End of the interval, in seconds since the start of the warm-up or measurement.
     pub(super) at_s: f64,
     pub(super) messages_per_s: f64,
     pub(super) failed: u64,
@@ -131,7 +130,7 @@ impl Totals {
 }
 
 impl InFlightAtEnd {
-    /// Of several brokers.
+    /// Combines the values of two brokers.
     pub(super) fn plus(self, other: InFlightAtEnd) -> InFlightAtEnd {
         InFlightAtEnd {
             requests: self.requests + other.requests,
@@ -180,7 +179,7 @@ fn per_second(count: u64, elapsed: Duration) -> f64 {
     if elapsed.is_zero() { 0.0 } else { count as f64 / elapsed.as_secs_f64() }
 }
 
-/// One line of live progress.
+/// Formats one line of live progress.
 pub(super) fn progress_line(second: &SecondSample) -> String {
     let mut text = format!("{:>5.0} s  {:>9.0} messages/s", second.at_s, second.messages_per_s);
     if let Some(latency) = &second.latency {
@@ -198,7 +197,7 @@ pub(super) fn progress_line(second: &SecondSample) -> String {
     text
 }
 
-/// The table at the end.
+/// Formats the final result table.
 pub(super) fn table(report: &Report) -> String {
     let result = &report.result;
     let mut rows: Vec<(String, String)> = vec![
@@ -206,7 +205,7 @@ pub(super) fn table(report: &Report) -> String {
         ("throughput".into(), format!("{:.0} messages/s, {:.1} MiB/s", result.messages_per_s, result.mib_per_s)),
     ];
     if let Some(rate) = report.settings.rate {
-        rows.push(("rate asked for".into(), format!("{rate:.0} messages/s")));
+        rows.push(("requested rate".into(), format!("{rate:.0} messages/s")));
     }
     if let Some(latency) = &result.latency {
         let points = [
@@ -219,20 +218,21 @@ pub(super) fn table(report: &Report) -> String {
         rows.extend(points.map(|(name, micros)| (format!("latency {name}"), format_micros(micros))));
     }
     if result.sent_late > 0 {
-        rows.push(("sent late".into(), format!("{}, because the load generator had no processor", result.sent_late)));
+        rows.push(("sent late".into(), format!("{}, because the load generator was starved of CPU", result.sent_late)));
     }
     let in_flight = &result.open_at_end;
     if in_flight.is_unusual {
         let text = format!(
-            "{} sends, for up to {}: they count with their age",
+            "{} sends, for up to {}: their age counts as latency",
             in_flight.requests,
             format_micros(in_flight.oldest_us)
         );
-        rows.push(("open at the end".into(), text));
+        rows.push(("in flight at the end".into(), text));
     }
     rows.extend(result.errors.iter().map(|(reason, count)| (format!("failed: {reason}"), count.to_string())));
     if let Some(server) = &report.server {
-        let per_message = server.cpu_us_per_message.map_or_else(String::new, |cpu| format!("{cpu:.1} us a message, "));
+        let per_message =
+            server.cpu_us_per_message.map_or_else(String::new, |cpu| format!("{cpu:.1} us per message, "));
         rows.push(("server CPU".into(), format!("{per_message}{:.2} cores", server.cpu_s / result.elapsed_s)));
         let memory = server.pss_bytes.unwrap_or(server.rss_bytes);
         rows.push(("server memory".into(), format!("{:.1} MiB", mebibytes(memory))));
@@ -249,7 +249,7 @@ pub(super) fn table(report: &Report) -> String {
     rows.iter().map(|(name, value)| format!("{name:<width$}  {value}\n")).collect()
 }
 
-/// One of several brokers.
+/// Formats the table row of one broker, for runs with several brokers.
 fn broker_row(result: &Totals) -> String {
     let mut text = format!("{:.0} messages/s", result.messages_per_s);
     if let Some(latency) = &result.latency {
@@ -262,7 +262,7 @@ fn broker_row(result: &Totals) -> String {
     if result.open_at_end.is_unusual {
         let _ = write!(
             text,
-            ", {} open for up to {}",
+            ", {} in flight for up to {}",
             result.open_at_end.requests,
             format_micros(result.open_at_end.oldest_us)
         );
@@ -270,10 +270,10 @@ fn broker_row(result: &Totals) -> String {
     text
 }
 
-/// All reasons with their counts in one line.
+/// Formats all error reasons and their counts on one line.
 pub(super) fn error_summary(errors: &BTreeMap<String, u64>) -> String {
     if errors.is_empty() {
-        return "no answer came".to_owned();
+        return "no response was received".to_owned();
     }
     let reasons: Vec<String> = errors.iter().map(|(reason, count)| format!("{count} x {reason}")).collect();
     reasons.join(", ")
@@ -333,21 +333,21 @@ mod tests {
         let expected = "\
 messages                    1000 in 2.0 s
 throughput                  500 messages/s, 0.5 MiB/s
-rate asked for              500 messages/s
+requested rate              500 messages/s
 latency p50                 5.00 ms
 latency p90                 9.01 ms
 latency p99                 9.90 ms
 latency p99.9               9.99 ms
 latency max                 10.01 ms
-sent late                   1, because the load generator had no processor
-open at the end             8 sends, for up to 2.70 s: they count with their age
+sent late                   1, because the load generator was starved of CPU
+in flight at the end        8 sends, for up to 2.70 s: their age counts as latency
 failed: code 2 SYSTEM_BUSY  1
-server CPU                  10.0 us a message, 0.01 cores
+server CPU                  10.0 us per message, 0.01 cores
 server memory               2.0 MiB
 server threads              9
 process 77                  ended during the run
 generator CPU               0.50 cores
-a                           500 messages/s, p50 5.00 ms, p99 9.90 ms, 1 failed, 8 open for up to 2.70 s
+a                           500 messages/s, p50 5.00 ms, p99 9.90 ms, 1 failed, 8 in flight for up to 2.70 s
 b                           0 messages/s
 ";
         assert_eq!(table(&report()), expected);

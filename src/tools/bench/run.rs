@@ -1,4 +1,4 @@
-//! One run from options to result.
+//! Execution of one benchmark run, from its options to its report.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -17,21 +17,21 @@ use super::servers::{self, Servers};
 use super::{Error, colocated, consume};
 use crate::env::{Clock, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks};
 use crate::protocol::codes::response_name;
-use crate::protocol::command::Command as Answer;
+use crate::protocol::command::Command as Response;
 use crate::remoting::{CallError, PushError};
 
-/// Queues named in the report.
+/// Maximum number of queues listed in the report.
 const TARGETS_NAMED_MAX: usize = 64;
 
-/// Load that runs.
+/// A load whose workers have been started.
 pub(super) struct RunningLoad {
     pub(super) cluster: Cluster,
     pub(super) targets: Vec<TargetQueue>,
     pub(super) role: Role,
     pub(super) recorders: Arc<Recorders>,
-    /// Reached before its time when the load is counted.
+    /// Ends the run early when a load limited by message count is complete.
     pub(super) completion: Arc<Completion>,
-    /// Of a load of sends.
+    /// Present only for a send load.
     pub(super) sending: Option<SendState>,
 }
 
@@ -54,7 +54,7 @@ impl Workload {
 /// Runs the load and prints the result.
 ///
 /// # Errors
-/// Nothing was measured, a server ended, or the result could not be written.
+/// Fails if nothing could be measured, a server process exited, or the result could not be written.
 pub fn run(arguments: &Arguments) -> Result<(), Error> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Error::Start)?;
     let env = Env {
@@ -83,15 +83,16 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
     }
 }
 
-/// One run; `shows` its progress or not.
+/// Performs one run and returns its report.
 pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool) -> Result<Report, Error> {
     let (shared, settings) = (workload.shared(), workload.settings()?);
     let pids = shared.server_pids();
-    // Found before the load begins, so that a wrong number costs nobody the time of a run.
+    // Check the process IDs before the load starts, so that a wrong ID does not waste a whole run.
     Servers::find(&pids)?;
     let mut warmup = shared.warmup;
     if matches!(workload, Workload::Send(send) if send.mode == Mode::Oneway) && warmup != Warmup::Time(Duration::ZERO) {
-        // What is stored is counted from start to end, so nothing of the warm-up may be under way when it begins.
+        // One-way messages are verified by comparing queue offsets before and after the measurement. The warm-up
+        // therefore runs as a separate load, whose messages must be stored before the measurement starts.
         let load = start(workload, env).await?;
         let warmed = Monitor::new(env, &load, &pids, show_progress)?.warm_up(warmup).await;
         load.cluster.workers.cancel();
@@ -113,7 +114,7 @@ pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool)
 }
 
 async fn start(workload: &Workload, env: &Env) -> Result<RunningLoad, Error> {
-    // A run ends its own tasks, not those of others.
+    // Use a child task group, so that stopping this run does not cancel the tasks of other runs.
     let env = Env { tasks: env.tasks.child(), ..env.clone() };
     match workload {
         Workload::Send(arguments) => send::start(arguments, &env).await,
@@ -156,7 +157,7 @@ fn report(
 }
 
 impl RunningLoad {
-    /// Ends the lanes, leaves the brokers and closes all connections; returns what the load went to.
+    /// Stops the workers, unregisters from the brokers and closes all connections. Returns the target queues.
     async fn end(self) -> Vec<TargetQueue> {
         self.cluster.workers.cancel();
         self.cluster.workers.ended().await;
@@ -166,8 +167,8 @@ impl RunningLoad {
     }
 }
 
-/// Why a request was no success, as few different texts as there are reasons.
-pub(super) fn failure_reason(response: &Result<Answer, CallError>) -> String {
+/// Returns the reason for a failed request. The text omits details, so that failures of one kind are counted together.
+pub(super) fn failure_reason(response: &Result<Response, CallError>) -> String {
     let reason = match response {
         Ok(response) => return format!("code {} {}", response.code, response_name(response.code).unwrap_or("unknown")),
         Err(CallError::Push(PushError::Closed(_)) | CallError::Closed(_)) => "connection closed",
@@ -216,7 +217,7 @@ fn shared_settings(shared: &CommonArguments) -> Settings {
     }
 }
 
-/// The first of them: ten thousand topics have forty thousand.
+/// Describes only the first `TARGETS_NAMED_MAX` queues, because ten thousand topics can have forty thousand queues.
 fn target_names(targets: &[TargetQueue]) -> Vec<String> {
     let name =
         |target: &TargetQueue| format!("{} {} {} queue {}", target.broker, target.address, target.topic, target.queue);
@@ -227,10 +228,10 @@ pub(super) fn date(clock: &dyn Clock) -> String {
     chrono::DateTime::from_timestamp_millis(clock.now_millis()).unwrap_or_default().to_rfc3339()
 }
 
-/// A reader that stops early is no error.
+/// Writes to stdout. A reader that closes the pipe early is not an error.
 pub(super) fn print(text: &str) {
     if let Err(error) = io::stdout().write_all(text.as_bytes()) {
-        tracing::debug!(%error, "stdout");
+        tracing::debug!(%error, "cannot write to stdout");
     }
 }
 

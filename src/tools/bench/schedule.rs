@@ -1,53 +1,56 @@
-//! When the next request is due, and from when its latency counts.
+//! Request scheduling: when the next request is due, and from when its latency is measured.
 //!
-//! Open loop: request `n` is due at `n / rate` seconds after the start, whoever sends it. Lanes take numbers in turn; when all of
-//! them wait for answers, requests become due unsent, and their waiting counts as latency. Measuring only from the moment of
-//! sending would leave out just the requests that a stalled server kept from being sent.
+//! In an open loop, request `n` is due `n / rate` seconds after the start, whichever worker sends it. Workers take
+//! request numbers in order. When all workers are waiting for responses, further requests become due without being
+//! sent, and that delay counts as latency. Measuring only from the time of sending would omit exactly the requests that
+//! a stalled server delayed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The runtime's timers go by milliseconds and wake up to 3 ms late. A lane that woke later than this had no processor.
+/// The runtime's timers have millisecond resolution and fire up to 3 ms late. A worker that wakes later than this
+/// tolerance was starved of CPU.
 const TIMER_TOLERANCE: Duration = Duration::from_millis(5);
 
-/// When the requests to one broker are due. Shared by its lanes.
+/// The schedule of the requests to one broker, shared by that broker's workers.
 ///
-/// Requests to all brokers are numbered together and go to one broker after the other, so that a slow one neither gets fewer of them nor
-/// delays those of others.
+/// Requests are numbered across all brokers and assigned to them round-robin, so a slow broker neither receives fewer
+/// requests nor delays those of other brokers.
 #[derive(Debug)]
 pub(super) struct Schedule {
-    /// Requests a second to all brokers; `None` for the closed loop.
+    /// Total requests per second over all brokers; `None` for a closed loop.
     rate: Option<f64>,
-    /// Of this broker, and how many there are.
+    /// The index of this broker and the number of brokers.
     broker_slot: (u64, u64),
     next: AtomicU64,
 }
 
-/// Requests that were due and not sent, as all lanes waited for answers.
+/// Requests that were due but not sent, because all workers were waiting for responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Overdue {
     pub(super) requests: u64,
-    /// How long the first of them was due.
+    /// How long the oldest of them has been due.
     pub(super) oldest: Duration,
 }
 
 impl Schedule {
-    /// Of one broker of several.
+    /// Creates the schedule for the broker with index `broker` out of `brokers`.
     pub(super) fn new(requests_per_second: Option<f64>, broker: usize, brokers: usize) -> Schedule {
         Schedule { rate: requests_per_second, broker_slot: (broker as u64, brokers as u64), next: AtomicU64::new(0) }
     }
 
-    /// The number of the next request, and when it is due, counted from the start; `None`: as soon as there is a lane for it.
+    /// Returns the number of the next request and its due time since the start. In a closed loop the time is `None`,
+    /// and the request is sent immediately.
     pub(super) fn take(&self) -> (u64, Option<Duration>) {
         let request_number = self.request_number(self.next.fetch_add(1, Ordering::Relaxed));
         (request_number, self.rate.map(|rate| due(request_number, rate)))
     }
 
-    /// What nobody has taken although it is due by now. Only of an open loop.
+    /// Returns the requests that are due at `now` but that no worker has taken. Always `None` in a closed loop.
     pub(super) fn overdue(&self, now: Duration) -> Option<Overdue> {
         let first = self.request_number(self.next.load(Ordering::Relaxed));
         let oldest = now.checked_sub(due(first, self.rate?)).filter(|age| !age.is_zero())?;
-        #[expect(clippy::cast_precision_loss, reason = "a handful of brokers")]
+        #[expect(clippy::cast_precision_loss, reason = "the broker count is small")]
         let own_rate = self.rate? / self.broker_slot.1 as f64;
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a positive count")]
         let requests = (oldest.as_secs_f64() * own_rate).ceil() as u64;
@@ -64,20 +67,21 @@ fn due(request_number: u64, rate: f64) -> Duration {
     Duration::from_secs_f64(request_number as f64 / rate)
 }
 
-/// When a request went out, against when it was due. All times count from the start.
+/// The timing of a send relative to its due time. All times are measured from the start of the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SendTiming {
-    /// Its latency counts from here.
+    /// The time from which the request's latency is measured.
     pub(super) latency_start: Duration,
-    /// The load generator itself was so late that the load was not what was asked for.
+    /// Whether the load generator itself was so late that it did not produce the requested load.
     pub(super) is_late: bool,
 }
 
 impl SendTiming {
-    /// Of a request that was due at `due` and is sent at `now`.
+    /// Computes the timing of a request that was due at `due` and is sent at `now`.
     ///
-    /// `slept`: the lane was free before and slept until `due`. No server can make it late then, so the request counts from `now`.
-    /// Otherwise the lane waited for an answer, and the request counts from `due`.
+    /// If `slept` is true, the worker was idle and slept until `due`. The server cannot have caused any delay then, so
+    /// latency is measured from `now`. Otherwise the worker was waiting for a response, and latency is measured from
+    /// `due`.
     pub(super) fn new(due: Duration, slept: bool, now: Duration) -> SendTiming {
         SendTiming {
             latency_start: if slept { now.max(due) } else { due },
@@ -126,8 +130,9 @@ mod tests {
         check(true, ms(106), ms(106), true);
     }
 
-    /// A server that answers in 1 ms but stalls once for a second: one lane, 100 requests a second. Measured from sending only one request of
-    /// 200 would be slow; measured from the due time every request that fell into the stall is.
+    /// One worker sends 100 requests per second to a server that responds in 1 ms but stalls once for a second.
+    /// Measured from sending, only one request of 200 would be slow. Measured from the due time, every request that was
+    /// due during the stall is slow.
     #[test]
     fn a_stall_shows_in_all_requests_that_were_due_in_it() {
         let schedule = Schedule::new(Some(100.0), 0, 1);

@@ -1,4 +1,4 @@
-//! Lanes that send: each has one request in flight, to one broker.
+//! Producer workers: each sends to one broker and has one request in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,22 +20,23 @@ use crate::remoting::{CallError, Client, PushError};
 
 /// Java: `sendMsgTimeout` of a producer.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
-/// After a request that could not be sent; without it a dead server would be tried in a busy loop.
+/// Pause after a request could not be sent, which prevents a busy loop against a dead server.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
-/// While the socket takes no more one-way requests.
+/// Pause before retrying a one-way request while the send buffer is full.
 const BACK_OFF: Duration = Duration::from_millis(1);
 
-/// One request in flight.
+/// A task that sends one request at a time.
 struct Worker {
     context: Arc<SendContext>,
     client: Client,
-    /// Of the broker, and of the connection to it.
+    /// The broker index and the connection index.
     recorder_key: (usize, usize),
-    /// From when the latency of the request in flight counts, in microseconds, and one more; 0: there is none.
+    /// The latency start time of the request in flight, in microseconds plus one. Zero means that no request is in
+    /// flight.
     in_flight_since: AtomicU64,
 }
 
-/// What all lanes share.
+/// State shared by all workers.
 struct SendContext {
     env: Env,
     workers: Tasks,
@@ -44,18 +45,18 @@ struct SendContext {
     recorders: Arc<Recorders>,
     oneway: bool,
     started_at: Duration,
-    /// Requests to make, if they are counted.
+    /// The number of requests to send if `--messages` is given.
     requests_max: Option<u64>,
     completion: Arc<Completion>,
 }
 
-/// Whom a lane sends to.
+/// The target queues and the request schedule of one broker.
 struct BrokerSchedule {
     targets: Vec<TargetQueue>,
     schedule: Schedule,
 }
 
-/// Starts all lanes; they run until the tasks are cancelled.
+/// Starts all workers. They run until their tasks are cancelled.
 pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<RunningLoad, Error> {
     let shared = &arguments.shared;
     arguments.check_size()?;
@@ -100,12 +101,12 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     Ok(RunningLoad { cluster, targets, role, recorders, completion, sending: Some(sending) })
 }
 
-/// What is known of sends besides what lanes record.
+/// State of a send load that is needed, besides the recorded statistics, to compute the final results.
 pub(super) struct SendState {
     pub(super) is_open_loop: bool,
-    /// Of each broker: what was due by now and not sent.
+    /// Returns, for each broker, the requests that are due but not yet sent.
     pub(super) overdue: Box<dyn Fn() -> Vec<Option<Overdue>> + Send + Sync>,
-    /// Of one-way messages, for which nobody answers.
+    /// Counts the stored messages in one-way mode, where brokers send no responses.
     pub(super) stored: Option<StoredCount>,
 }
 
@@ -116,7 +117,8 @@ impl SendContext {
 
     fn overdue(&self) -> Vec<Option<Overdue>> {
         let now = self.elapsed();
-        // Of a counted load nobody knows what would have been due.
+        // Overdue requests are not reported for one-way loads, or for loads limited by message count, where it is
+        // unknown which would have been due.
         let is_known = !self.oneway && self.requests_max.is_none();
         let overdue_of = |broker: &BrokerSchedule| broker.schedule.overdue(now).filter(|_| is_known);
         self.brokers.iter().map(overdue_of).collect()
@@ -131,7 +133,7 @@ impl Worker {
         }
     }
 
-    /// The run ends while a request has no answer.
+    /// Records the age of the request, if any, that is in flight when the run ends.
     fn record_in_flight(&self) {
         if let Some(since) = self.in_flight_since.load(Ordering::Relaxed).checked_sub(1) {
             let age = self.elapsed().saturating_sub(Duration::from_micros(since));
@@ -143,7 +145,7 @@ impl Worker {
         self.context.recorders.record(self.recorder_key, update);
     }
 
-    /// Returns when enough requests were made; never, if only time ends the load.
+    /// Sends until the request limit is reached. Never returns if the load is limited only by time.
     async fn send_all(&self) {
         loop {
             let (number, due) = self.broker().schedule.take();
@@ -162,7 +164,7 @@ impl Worker {
         }
     }
 
-    /// Sleeps until a request is due; returns from when its latency counts.
+    /// Sleeps until `due`. Returns the time from which the request's latency is measured.
     async fn wait_until(&self, due: Duration) -> Duration {
         let pause = due.saturating_sub(self.elapsed());
         let slept = !pause.is_zero();
@@ -183,7 +185,7 @@ impl Worker {
         let response = self.client.call(&target.address, command, SEND_TIMEOUT).await;
         self.in_flight_since.store(0, Ordering::Relaxed);
         let elapsed = self.elapsed().saturating_sub(latency_start);
-        // Who waited for an answer in vain has waited enough.
+        // A timeout has already delayed the worker, so it needs no further pause.
         let must_pause = matches!(&response, Err(error) if !matches!(error, CallError::Timeout { .. }));
         self.record(|interval| match response {
             Ok(response) if response.code == response::SUCCESS => {
@@ -191,7 +193,7 @@ impl Worker {
                 interval.latency(elapsed);
             }
             response => {
-                // Whoever waited in vain waited as long as this at least.
+                // Record a timeout as a latency too, since the real latency is at least this long.
                 if matches!(response, Err(CallError::Timeout { .. })) {
                     interval.latency(elapsed);
                 }
@@ -203,7 +205,8 @@ impl Worker {
         }
     }
 
-    /// Hands the request to the socket; waits while it takes none, but for a gone connection only once.
+    /// Queues a one-way request on the connection, retrying while the send buffer is full. After any other error, it
+    /// pauses once and drops the request.
     async fn send_oneway(&self, number: u64, latency_start: Duration) {
         let target = self.target(number);
         loop {
@@ -217,7 +220,7 @@ impl Worker {
                 Ok(()) => {
                     let messages = self.context.builder.messages();
                     self.record(|interval| interval.record_success(messages, bytes));
-                    // A lane that never waits would keep its thread from the sockets.
+                    // Yield, because a worker that never waits would starve the socket tasks on its thread.
                     return tokio::task::yield_now().await;
                 }
             }
@@ -228,7 +231,7 @@ impl Worker {
         &self.context.brokers[self.recorder_key.0]
     }
 
-    /// The queues of the broker take turns.
+    /// Picks the broker's queues round-robin.
     fn target(&self, number: u64) -> &TargetQueue {
         let targets = &self.broker().targets;
         let index = number / self.context.brokers.len() as u64 % targets.len() as u64;
@@ -239,7 +242,7 @@ impl Worker {
         self.context.elapsed()
     }
 
-    /// Of a request whose latency counts from `from`.
+    /// Returns the wall-clock timestamps for a request whose latency is measured from `latency_start`.
     fn send_times(&self, latency_start: Duration) -> SendTimes {
         let now_us = self.context.env.clock.now_micros();
         let late = i64::try_from(self.elapsed().saturating_sub(latency_start).as_micros()).unwrap_or(0);

@@ -1,4 +1,5 @@
-//! The server's processes, looked at every second: one that ends in a run leaves what it needed until then.
+//! Resource usage of the server processes. It is sampled every second, so a process that exits during a run keeps the
+//! CPU time that it used until then.
 
 use std::time::Duration;
 
@@ -10,23 +11,23 @@ pub(super) struct Servers(Vec<Process>);
 
 struct Process {
     pid: u32,
-    /// Of the last look. Nothing but CPU when it has ended.
+    /// The latest sample. Only the CPU time is kept after the process exits.
     usage: Usage,
     ended: bool,
 }
 
-/// What they need together.
+/// Total resource usage of the server processes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ResourceUsage {
     pub(super) usage: Usage,
-    /// Pages that they share count once; `None` where the kernel does not tell.
+    /// Memory with shared pages counted once; `None` if the kernel does not report it.
     pub(super) pss_bytes: Option<u64>,
-    /// Processes that have ended.
+    /// IDs of the processes that have exited.
     pub(super) ended: Vec<u32>,
 }
 
 impl Servers {
-    /// All of them must be there when a run begins.
+    /// Looks up the processes. Fails unless all of them are running.
     pub(super) fn find(pids: &[u32]) -> Result<Servers, Error> {
         let find = |pid: &u32| match Usage::from_pid(*pid) {
             Ok(_) if Usage::has_exited(*pid) => Err(ended(*pid)),
@@ -40,12 +41,13 @@ impl Servers {
         self.0.is_empty()
     }
 
-    /// CPU of all since their starts, those that have ended included; memory and threads of those that live.
+    /// Returns the total CPU time of all processes since they started, including exited ones, and the memory and
+    /// threads of those still running.
     pub(super) fn sample(&mut self) -> Usage {
         self.0.iter_mut().map(Process::sample).fold(Usage::default(), Usage::plus)
     }
 
-    /// A look that takes longer, for memory.
+    /// Takes a sample that also includes PSS, which is slower to read.
     pub(super) fn resource_usage(&mut self) -> ResourceUsage {
         let usage = self.sample();
         let running = self.0.iter().filter(|process| !process.ended);
@@ -68,7 +70,7 @@ impl Process {
     }
 }
 
-/// Of a process that is not there any more.
+/// Returns the error for a server process that has exited.
 pub(super) fn ended(pid: u32) -> Error {
     Error::Server { pid, source: std::io::Error::new(std::io::ErrorKind::NotFound, "the process has ended") }
 }
@@ -85,7 +87,7 @@ mod tests {
         let both = servers.resource_usage();
         assert!(both.usage.threads == 2 && both.ended.is_empty() && both.pss_bytes.is_some());
         child.kill().unwrap();
-        // Its parent has not looked yet, so the kernel still has a line for it.
+        // The parent has not reaped the child yet, so it remains in `/proc` as a zombie.
         while !Usage::has_exited(child.id()) {
             std::thread::yield_now();
         }

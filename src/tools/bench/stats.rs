@@ -1,6 +1,6 @@
-//! Numbers: the middle of several, and how they are shown.
+//! Numeric helpers: median and number formatting.
 
-/// `None` of nothing.
+/// Returns the median, or `None` if there are no values.
 pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
@@ -11,7 +11,7 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
-/// Three digits, more only before the point.
+/// Formats a number with three digits, or more if its integer part needs them.
 pub fn format_number(value: f64) -> String {
     match value.abs() {
         magnitude if magnitude >= 100.0 => format!("{value:.0}"),

@@ -1,30 +1,32 @@
-//! When a server is warm: Java compiles its code while it runs, and a message costs it many times as much before.
+//! Detection of the end of a server's warm-up. Until Java's JIT compiler has finished, a message costs many times more
+//! CPU.
 
 use std::time::Duration;
 
-/// Fewer do not make Java's compilers look at all that a message passes.
+/// With fewer messages, Java's JIT compilers do not reach all the code that handles a message.
 const MESSAGES_MIN: u64 = 1_000_000;
-/// Seconds that are compared with as many before them; CPU is counted in ticks of 10 ms, and collections of garbage come now and then.
+/// Length of the two consecutive windows that are compared. It smooths out the 10 ms CPU accounting ticks and
+/// occasional garbage collections.
 const WINDOW_SECONDS: usize = 8;
-/// CPU a message stands still when it falls by less than this share from window to window.
+/// CPU per message is considered stable when it drops by less than this fraction from one window to the next.
 const CPU_DROP_THRESHOLD: f64 = 0.03;
 
-/// One look a second.
+/// Holds one sample per second of the cumulative message count and CPU time.
 #[derive(Debug, Default)]
 pub(super) struct SteadyStateDetector(Vec<(u64, Duration)>);
 
 impl SteadyStateDetector {
-    /// Since the start of the load: messages, and the server's CPU time.
+    /// Adds a sample: the messages since the start of the load, and the server's cumulative CPU time.
     pub(super) fn record(&mut self, messages: u64, cpu: Duration) {
         self.0.push((messages, cpu));
     }
 
-    /// Whether the CPU that a message costs has stopped falling.
+    /// Returns whether the CPU time per message has stopped falling.
     pub(super) fn is_steady(&self) -> bool {
         let Some(&(messages, _)) = self.0.last() else { return false };
         let window = |end: usize| {
             let ((from, cpu_from), (to, cpu_to)) = (self.0.get(end.checked_sub(WINDOW_SECONDS)?)?, self.0.get(end)?);
-            #[expect(clippy::cast_precision_loss, reason = "messages of some seconds")]
+            #[expect(clippy::cast_precision_loss, reason = "the count covers only a few seconds of messages")]
             let messages = to.checked_sub(*from).filter(|messages| *messages > 0)? as f64;
             Some(cpu_to.saturating_sub(*cpu_from).as_secs_f64() / messages)
         };
@@ -39,7 +41,8 @@ impl SteadyStateDetector {
 mod tests {
     use super::*;
 
-    /// Seconds until a server is warm that takes so many messages a second, each for the CPU of that second.
+    /// Returns the seconds until steady state for a server that handles `per_second` messages, each costing
+    /// `cpu_us(second)`.
     fn seconds_until_steady(per_second: u64, cpu_us: impl Fn(u64) -> f64) -> Option<u64> {
         let (mut detector, mut cpu) = (SteadyStateDetector::default(), Duration::ZERO);
         (1..=1_000).find(|second| {

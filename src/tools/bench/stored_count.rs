@@ -1,4 +1,5 @@
-//! What brokers have stored, by the ends of their queues: nobody answers a one-way message, so a refused one looks like any other.
+//! Counting of stored messages by the queues' max offsets. One-way messages get no response, so this is the only way to
+//! detect that a broker rejected them.
 
 use std::time::Duration;
 
@@ -9,18 +10,19 @@ use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::{MaxOffsetRequest, OffsetResponse};
 
-/// What is under way may be stored some time after it was sent; the count is taken when it has not moved for so long.
+/// A message may be stored some time after it was sent, so the count is final only when it has not changed for this
+/// long.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Messages of the topics on each broker before the load.
+/// The number of messages in the target queues of each broker before the load.
 pub(super) struct StoredCount {
     brokers: Vec<Vec<TargetQueue>>,
     before: Vec<u64>,
 }
 
 impl StoredCount {
-    /// Looks before the load begins.
+    /// Takes the initial counts. Must be called before the load starts.
     pub(super) async fn before(cluster: &Cluster, brokers: &[Vec<TargetQueue>]) -> Result<StoredCount, Error> {
         let mut before = Vec::new();
         for targets in brokers {
@@ -29,16 +31,16 @@ impl StoredCount {
         Ok(StoredCount { brokers: brokers.to_vec(), before })
     }
 
-    /// Returns when nothing that was sent is under way any more.
+    /// Waits until the brokers have stopped storing messages that were already sent.
     pub(super) async fn settle(&self, cluster: &Cluster) {
         for targets in &self.brokers {
             if let Err(error) = wait_until_settled(cluster, targets, u64::MAX).await {
-                tracing::debug!(%error, "ends of queues");
+                tracing::debug!(%error, "cannot fetch the max offsets of the queues");
             }
         }
     }
 
-    /// After the load: what a broker has not stored of what it was sent was no success.
+    /// After the load, counts messages that were sent but not stored as failures.
     pub(super) async fn correct_results(&self, cluster: &Cluster, sent: &mut [IntervalStats]) {
         for ((targets, before), sent) in self.brokers.iter().zip(&self.before).zip(sent) {
             match wait_until_settled(cluster, targets, before + sent.messages).await {
@@ -49,7 +51,7 @@ impl StoredCount {
     }
 }
 
-/// Looks until all that is expected is there, or nothing comes any more.
+/// Polls the total message count until it reaches `expected` or stops changing, and returns it.
 async fn wait_until_settled(cluster: &Cluster, targets: &[TargetQueue], expected: u64) -> Result<u64, Error> {
     let (mut last, mut unchanged) = (total_messages(cluster, targets).await?, Duration::ZERO);
     while last < expected && unchanged < SETTLE_TIME {
@@ -67,7 +69,7 @@ async fn total_messages(cluster: &Cluster, targets: &[TargetQueue]) -> Result<u6
 }
 
 async fn max_offset(cluster: &Cluster, target: &TargetQueue) -> Result<u64, Error> {
-    let operation = "last offset";
+    let operation = "max offset";
     let mut command = Command { code: request::GET_MAX_OFFSET, ..Command::default() };
     MaxOffsetRequest { topic: &target.topic, queue_id: target.queue, ..MaxOffsetRequest::default() }
         .encode(&mut command.ext);

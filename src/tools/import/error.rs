@@ -1,4 +1,4 @@
-//! Why an import does not begin, or is given up.
+//! Errors that prevent or abort an import.
 
 use std::path::{Path, PathBuf};
 
@@ -7,173 +7,178 @@ use crate::protocol::dledger_entry::EntryCorruption;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Error;
 
-/// Each says what to do. The source is as it was; of the target nothing is left but its unfinished folder, if that.
+/// An import failure, whose message says what to do. The source is unchanged, and at most the staging directory of the
+/// target remains.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// An option that cannot be meant.
-    #[error("--from {given}: {reason}; write ROOT, or ROOT,data=FOLDER,commitlog=FOLDER")]
+    /// A `--from` value is invalid.
+    #[error("--from {given}: {reason}; write ROOT, or ROOT,data=DIR,commitlog=DIR")]
     InvalidFrom {
         /// The option's value.
         given: String,
-        /// What is wrong.
+        /// The reason why the value is invalid.
         reason: &'static str,
     },
-    /// No store there.
-    #[error("{} does not exist; --from wants the storePathRootDir of a Java broker", .0.display())]
+    /// The source directory does not exist.
+    #[error("{} does not exist; --from expects the storePathRootDir of a Java broker", .0.display())]
     NoSource(PathBuf),
-    /// No DLedger log there.
+    /// The source has no DLedger log.
     #[error(
-        "{} holds no log of DLedger: there are no files in a folder dledger-<dLegerSelfId>/data.{} If storePathDLedgerCommitLog is set, name that \
-         folder: --from {},data=FOLDER",
-        root.display(), if *.has_commit_log { " Its commitlog folder is an ordinary one, which mqcontainer opens as it is, without an import." }
+        "{} contains no DLedger log: there are no files in a directory dledger-<dLegerSelfId>/data.{} If \
+         storePathDLedgerCommitLog is set, name that directory: --from {},data=DIR",
+        root.display(), if *.has_commit_log { " It has an ordinary commit log, which mqcontainer opens as it is, without an import." }
             else { "" }, root.display()
     )]
     NoLog {
-        /// The store.
+        /// The root directory of the source.
         root: PathBuf,
-        /// It has an ordinary commit log.
+        /// Whether the source has an ordinary commit log.
         has_commit_log: bool,
     },
-    /// More than one member's folder.
-    #[error("{} holds the logs of several members ({}); say which one is meant with --from {},data={}/dledger-.../data",
+    /// The source contains the DLedger directories of several members.
+    #[error("{} contains the logs of several members ({}); select one with --from {},data={}/dledger-.../data",
         root.display(), .names.join(", "), root.display(), root.display())]
     SeveralLogs {
-        /// The store.
+        /// The root directory of the source.
         root: PathBuf,
-        /// The folders.
+        /// The names of the DLedger directories.
         names: Vec<String>,
     },
-    /// No entry.
-    #[error("{} holds no entry, so there is nothing to import{}", root.display(),
-        corruption.as_ref().map(|corruption| format!("; what its log begins with is no entry: {corruption}")).unwrap_or_default())]
+    /// The DLedger log has no entries.
+    #[error("{} contains no entries, so there is nothing to import{}", root.display(),
+        corruption.as_ref().map(|corruption| format!("; its log starts with an invalid entry: {corruption}")).unwrap_or_default())]
     Empty {
-        /// The store.
+        /// The root directory of the source.
         root: PathBuf,
-        /// What is there instead.
+        /// The corruption found at the start of the log, if any.
         corruption: Option<EntryCorruption>,
     },
-    /// The Java broker runs.
-    #[error("{} is locked: its broker still runs; stop it (mqshutdown broker), then import", .0.display())]
+    /// The Java broker is still running.
+    #[error("{} is locked: its broker is still running; stop it (mqshutdown broker), then import", .0.display())]
     Locked(PathBuf),
-    /// The target is in use.
-    #[error("{} is not empty; --to wants a folder that does not exist yet or is empty", .0.display())]
+    /// The target directory is not empty.
+    #[error("{} is not empty; --to expects a directory that is empty or does not exist", .0.display())]
     TargetInUse(PathBuf),
-    /// An import is running or has ended without success.
+    /// The staging directory exists, so another import is running or was interrupted.
     #[error(
-        "{} is there: an import runs, or one was interrupted. If none runs, delete that folder (rm -r) and import again; nothing else was \
-         written",
+        "{} exists: an import is running, or one was interrupted. If none is running, delete that directory (rm -r) \
+         and import again; nothing else was written",
         .0.display()
     )]
     Unfinished(PathBuf),
-    /// One lies in the other.
-    #[error("{} and {} must not lie one in the other: what is imported is not written to", to.display(), from.display())]
+    /// The target is inside a source, or a source is inside the target.
+    #[error("{} and {} must not be nested, because the import never writes to its source", to.display(), from.display())]
     Nested {
         /// The target.
         to: PathBuf,
         /// The source.
         from: PathBuf,
     },
-    /// The target cannot be renamed to.
-    #[error("{} is the root of a file system: name a folder in it, such as {}", .0.display(), .0.join("store").display())]
+    /// The target is a mount point, so the staging directory cannot be renamed to it.
+    #[error("{} is the root of a file system: name a directory in it, such as {}", .0.display(), .0.join("store").display())]
     MountPoint(PathBuf),
-    /// Not enough space.
+    /// The target's file system does not have enough free space.
     #[error("the import needs up to {needed} bytes, {} has {available} free", path.display())]
     InsufficientSpace {
-        /// Where.
+        /// The directory that would contain the new store.
         path: PathBuf,
-        /// Bytes of the log.
+        /// The size of the log in bytes.
         needed: u64,
         /// Bytes free.
         available: u64,
     },
-    /// An entry cannot be read and others follow.
+    /// An entry is corrupt and later entries follow it.
     #[error(
-        "{} is damaged at position {at} (byte {file_offset} of the file): {corruption}. Entries follow at position {next_entry}, so it is no torn end, and \
-         nothing was imported. Import another member's log, or take this file from one of the same group; --cut-damaged imports what stands \
-         before the damage and loses what follows",
+        "{} is corrupt at position {at} (byte {file_offset} of the file): {corruption}. Entries follow at position \
+         {next_entry}, so this is not a torn tail, and nothing was imported. Import another member's log, or copy \
+         this file from a member of the same group; --cut-damaged imports the entries before the corruption and \
+         loses those after it",
         path.display()
     )]
     Corrupt {
         /// The data file.
         path: PathBuf,
-        /// Where in the log.
+        /// The position of the corruption in the log.
         at: PhysicalOffset,
-        /// Where in the file.
+        /// The position of the corruption in the file.
         file_offset: i64,
-        /// What is wrong.
+        /// The kind of corruption.
         corruption: EntryCorruption,
-        /// The first later entry.
+        /// The position of the first entry after the corruption.
         next_entry: PhysicalOffset,
     },
-    /// The log ends before what was committed.
+    /// The log ends before the last committed entry.
     #[error(
-        "{} ends with entry {last}, but {} knows that entries up to {committed} are committed: acknowledged messages are missing. Import \
-         the log of the other members of the group together with it (--from once for each); --cut-damaged imports what is there",
+        "{} ends with entry {last}, but {} records that entries up to {committed} are committed: acknowledged \
+         messages are missing. Name the other members of the group too (one --from for each); --cut-damaged imports \
+         only the entries that exist",
         log.display(), reported_by.display()
     )]
     CommittedEntriesMissing {
-        /// The store whose log it is.
+        /// The source whose log was chosen.
         log: PathBuf,
-        /// The store that knows.
+        /// The source that recorded the committed index.
         reported_by: PathBuf,
-        /// Index of the last entry, -1 without any.
+        /// Index of the last entry, or -1 if there is none.
         last: i64,
         /// Index of the last committed entry.
         committed: i64,
     },
-    /// The ordinary log before the entries does not lead up to them.
+    /// The ordinary commit log that precedes the DLedger log does not end where the DLedger log starts.
     #[error(
-        "the commit log before DLedger's ({}) ends at {end}, but DLedger's log begins at {dledger_start}; name the right folder with \
-         --from {},commitlog=FOLDER, or move its files away to import without its messages",
+        "the commit log that precedes the DLedger log ({}) ends at {end}, but the DLedger log starts at \
+         {dledger_start}; name the right directory with --from {},commitlog=DIR, or move its files away to import \
+         without its messages",
         path.display(), root.display()
     )]
     Gap {
-        /// The ordinary log.
+        /// The directory of the ordinary commit log.
         path: PathBuf,
-        /// The store.
+        /// The root directory of the source.
         root: PathBuf,
-        /// Its end.
+        /// The end of the ordinary commit log.
         end: PhysicalOffset,
-        /// Where the entries begin.
+        /// The start of the DLedger log.
         dledger_start: PhysicalOffset,
     },
-    /// The ordinary log before the entries is damaged.
+    /// The ordinary commit log that precedes the DLedger log is corrupt.
     #[error(
-        "{} is damaged at position {at}: {reason}. Take this file from another member of the group, or move it and the files before it away to \
-         import without their messages",
+        "{} is corrupt at position {at}: {reason}. Copy this file from another member of the group, or move it and \
+         the files before it away to import without their messages",
         path.display()
     )]
     CommitLogCorrupt {
         /// The file.
         path: PathBuf,
-        /// Where in the log.
+        /// The position of the corruption in the log.
         at: PhysicalOffset,
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
     },
-    /// A record does not read well in its new place.
+    /// A record failed validation at its new position.
     #[error(
-        "the message of position {at} cannot be an ordinary record: {reason}; this is a mistake of the importer, please report it"
+        "the message at position {at} cannot be converted to an ordinary record: {reason}; this is a bug in the \
+         importer, please report it"
     )]
     RelocationFailed {
-        /// Where it was.
+        /// The record's position in the source.
         at: PhysicalOffset,
-        /// What is wrong.
+        /// The validation error.
         reason: String,
     },
-    /// Topics and groups are in RocksDB.
+    /// The source has no topics.json, as when its metadata is kept in RocksDB.
     #[error(
-        "{} holds no topics.json: a broker with storeType=defaultRocksDB or useSingleRocksDBForAllConfigs keeps topics, groups and offsets in \
-         RocksDB; write them as JSON first (mqadmin rocksDBConfigToJson)",
+        "{} contains no topics.json: a broker with storeType=defaultRocksDB or useSingleRocksDBForAllConfigs keeps \
+         topics, groups and offsets in RocksDB; export them as JSON first (mqadmin rocksDBConfigToJson)",
         .0.display()
     )]
     NoTopics(PathBuf),
-    /// The lines for container.toml, or the broker's .conf, are wrong.
+    /// The generated container.toml lines or the broker's `.conf` file are invalid.
     #[error("{0}")]
     Settings(config::Errors),
-    /// What was written reads otherwise.
-    #[error("{} reads back as {found} messages up to position {end}, not as the {expected} up to {written} that were written; the disk or the \
-             importer is at fault, nothing was imported", path.display())]
+    /// The new commit log does not read back as it was written.
+    #[error("{} reads back as {found} messages up to position {end}, not as the {expected} up to {written} that were \
+         written; the disk or the importer is at fault, nothing was imported", path.display())]
     VerificationFailed {
         /// The new log.
         path: PathBuf,
@@ -181,12 +186,12 @@ pub enum ImportError {
         found: u64,
         /// Messages written.
         expected: u64,
-        /// Its end as found.
+        /// The end of the log as read back.
         end: PhysicalOffset,
-        /// Its end as written.
+        /// The end of the log as written.
         written: PhysicalOffset,
     },
-    /// A call of the file system failed, or a store is not what it should be.
+    /// A file system operation failed, or a store is invalid.
     #[error(transparent)]
     Store(#[from] Error),
 }

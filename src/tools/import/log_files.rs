@@ -1,4 +1,4 @@
-//! A row of files of one length that continue each other, read and never written.
+//! Read-only access to a log that consists of contiguous files of equal size.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use crate::protocol::ids::PhysicalOffset;
 use crate::store::Error;
 use crate::store::layout;
 
-/// Files are read in pieces of this many bytes.
 const READ_CHUNK_BYTES: usize = 4 << 20;
 
 /// The files of one log, oldest first.
@@ -21,8 +20,8 @@ pub(super) struct LogFiles {
 }
 
 impl LogFiles {
-    /// The files with the names of a log in some folders (`storePathDLedgerCommitLog` may name several). An empty newest one, which a crash
-    /// leaves between making and sizing it, does not count.
+    /// Finds the log files in `dirs` (`storePathDLedgerCommitLog` may name several directories). An empty newest file
+    /// is ignored; a crash between creating a file and setting its size leaves one.
     pub(super) fn load(disk: &Arc<dyn Disk>, dirs: &[PathBuf]) -> Result<LogFiles, Error> {
         let mut found = Vec::new();
         for dir in dirs {
@@ -56,32 +55,32 @@ impl LogFiles {
         self.files.is_empty()
     }
 
-    /// Files in it.
+    /// Returns the number of files.
     pub(super) fn len(&self) -> usize {
         self.files.len()
     }
 
-    /// Bytes of each file.
+    /// Returns the size of each file.
     pub(super) fn file_bytes(&self) -> i64 {
         self.file_bytes
     }
 
-    /// Start of the oldest file.
+    /// Returns the start offset of the oldest file.
     pub(super) fn start(&self) -> PhysicalOffset {
         PhysicalOffset(self.files.first().map_or(0, |(base, _)| *base))
     }
 
-    /// End of the newest file.
+    /// Returns the end offset of the newest file.
     pub(super) fn end(&self) -> PhysicalOffset {
         self.start() + self.file_bytes * i64::try_from(self.files.len()).unwrap_or(0)
     }
 
-    /// Starts of the files.
+    /// Returns the start offset of each file.
     pub(super) fn file_starts(&self) -> impl DoubleEndedIterator<Item = PhysicalOffset> {
         self.files.iter().map(|(base, _)| PhysicalOffset(*base))
     }
 
-    /// The file that holds a position.
+    /// Returns the path of the file that contains `position`.
     pub(super) fn path_of(&self, position: PhysicalOffset) -> PathBuf {
         self.file_index(position)
             .and_then(|index| self.files.get(index))
@@ -94,13 +93,13 @@ impl LogFiles {
         usize::try_from(file_offset.checked_div(self.file_bytes)?).ok()
     }
 
-    /// A reader that stands at a position.
+    /// Returns a reader that starts at `position`.
     pub(super) fn reader(&self, position: PhysicalOffset) -> Reader<'_> {
         Reader { files: self, file: None, position, bytes: Bytes::new() }
     }
 }
 
-/// Reads a row from one position to later ones.
+/// A buffered reader that moves forward through `LogFiles`.
 pub(super) struct Reader<'a> {
     files: &'a LogFiles,
     file: Option<(PhysicalOffset, Arc<dyn File>)>,
@@ -113,22 +112,22 @@ impl Reader<'_> {
         self.position
     }
 
-    /// Whether it stands behind the newest file.
+    /// Returns whether the reader is past the end of the newest file.
     pub(super) fn is_at_end(&self) -> bool {
         self.position >= self.files.end()
     }
 
-    /// Bytes from the position to the end of its file.
+    /// Returns the number of bytes from the current position to the end of its file.
     pub(super) fn remaining(&self) -> usize {
         usize::try_from(self.file_end() - self.position).unwrap_or(0)
     }
 
-    /// What was read from the position on.
+    /// Returns the buffered bytes, which start at the current position.
     pub(super) fn bytes(&self) -> Bytes {
         self.bytes.clone()
     }
 
-    /// Reads at least so many bytes; false when the file has fewer.
+    /// Buffers at least `needed` bytes. Returns false if fewer remain in the current file.
     pub(super) fn fill(&mut self, needed: usize) -> Result<bool, Error> {
         let remaining = self.remaining();
         if needed > remaining {
@@ -149,13 +148,13 @@ impl Reader<'_> {
         Ok(true)
     }
 
-    /// Goes on by so many bytes.
+    /// Advances by `len` bytes.
     pub(super) fn skip(&mut self, len: usize) {
         self.position = self.position + i64::try_from(len).unwrap_or(0);
         self.bytes = if len < self.bytes.len() { self.bytes.slice(len..) } else { Bytes::new() };
     }
 
-    /// Goes on at the beginning of the next file.
+    /// Advances to the start of the next file.
     pub(super) fn next_file(&mut self) {
         self.position = self.file_end();
         self.bytes = Bytes::new();

@@ -1,29 +1,33 @@
-//! `mqcontainer import`: the directory of a Java broker in DLedger mode in, an ordinary store out.
+//! `mqcontainer import`: converts the directory of a Java broker in DLedger mode into an ordinary store.
 //!
 //! ```text
-//!  --from ROOT --source--> rows of files: [commitlog/ ...] dledger-n0/data/ ...          (row, read only)
+//!  --from ROOT --source--> log_files (read-only): [commitlog/ ...] dledger-n0/data/ ...
 //!  --from ROOT --source--> ...
-//!                 |  choose: last term, then last index, as an election would
+//!                 |  selection: last term, then last index, as in an election
 //!                 v
-//!  walk: entry by entry (protocol::dledger_entry, checks) --record--> place: its new PHYSICALOFFSET --> target: commitlog/
-//!                 |                                          '--> account: what was met            config/*.json copied
-//!                 '-- the end: torn, or damage with entries behind it                                  |
-//!  report <--- rename <to>.importing to <to> <--- stop in order <--- Store::open builds queues and index from the log
+//!  scan: validates each entry --record--> relocate: new PHYSICALOFFSET --> target: commitlog/
+//!                 |                          '--> stats: counts            config/*.json copied
+//!                 '-- the end: a torn tail, or corruption with entries after it        |
+//!  report <-- rename <to>.importing to <to> <-- graceful shutdown <-- Store::open builds queues and index
 //! ```
 //!
-//! A DLedger log is a row of entries, each with a head of 48 bytes before the message; the queues point to the message. Without the heads
-//! messages move, so their PHYSICALOFFSET changes, and with it the `offsetMsgId` by which a client may have remembered one. Queue offsets
-//! stay, so consumers go on where they were.
+//! A DLedger log is a sequence of entries, each with a 48-byte header before the message. The consume queues point to
+//! the message. Removing the headers moves the messages, which changes their PHYSICALOFFSET and any `offsetMsgId` that
+//! a client may have saved. Queue offsets do not change, so consumers resume where they stopped.
 //!
-//! Which entries: all that are whole, also those behind the committed index of DLedger's checkpoint. That file is written every few
-//! seconds, so entries behind it may have been acknowledged, and none of these may be lost; those that were not may appear, as after any
-//! failed send. (Java does the same: a member that starts alone commits what it has.)
+//! All complete entries are imported, including those after the committed index in DLedger's checkpoint. That file is
+//! written only every few seconds, so later entries may have been acknowledged and must not be lost. Unacknowledged
+//! messages may therefore appear, as after any failed send. (Java does the same: a member that starts alone commits all
+//! its entries.)
 //!
-//! Invariants: the source is opened for reading only, its lock is held shared; a target is whole and durable before it has its name; an end of
-//! the log is believed only if no later entry stands behind it; every record is checked when it is read, when it is placed, and once more
-//! when queues are built.
+//! Invariants:
+//! - The source is opened read-only, under a shared lock.
+//! - The target gets its final name only when it is complete and durable.
+//! - An apparent end of the log is accepted only if no later entry follows it.
+//! - Every record is validated when it is read, when it is relocated, and again when the consume queues are built.
 //!
-//! `protocol::dledger_entry`, `choose`, `place`, `account` and `report` are pure. Must not know: who will serve the store.
+//! `protocol::dledger_entry`, `selection`, `relocate`, `stats` and `report` are pure. This module must not depend on
+//! the broker that will serve the store.
 
 mod arguments;
 mod error;

@@ -1,13 +1,15 @@
-//! New places for records: without the heads of DLedger's entries all of them move towards the beginning. Pure.
+//! Relocation of records, which move towards the start of the log when the DLedger entry headers are removed. This
+//! module does no I/O.
 //!
 //! ```text
-//!   data file of DLedger    | head record | head record | head record | blank    |
-//!   commit log file         | record | record | record | record ...     | blank  |
+//!   DLedger data file    | header record | header record | header record | blank |
+//!   commit log file      | record | record | record | record ...         | blank |
 //! ```
 //!
-//! The new log begins where the old one did and its files have the same length, so a record never moves towards the end, and an ordinary log
-//! before the entries stays byte for byte. Besides PHYSICALOFFSET two parts of a record depend on its place: where the half
-//! message of a committed transaction lies, and the CRC that `enabledAppendPropCRC` adds.
+//! The new log has the same start offset and file size as the old one. A record therefore never moves towards the end,
+//! and an ordinary commit log that precedes the entries is kept byte for byte. Besides PHYSICALOFFSET, two parts of a
+//! record depend on positions: the offset of a committed transaction's half message, and the CRC that
+//! `enabledAppendPropCRC` adds.
 
 use std::collections::BTreeMap;
 
@@ -19,34 +21,35 @@ use crate::protocol::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
 use crate::protocol::topic_name;
 use crate::store::record::{has_property_crc, update_property_crc};
 
-/// Half messages whose transaction may still end; of more the oldest are forgotten. Transactions end within minutes.
+/// Maximum number of tracked half messages whose transaction may still end. Beyond it the oldest are dropped, since
+/// transactions end within minutes.
 const HALF_MESSAGES_MAX: usize = 1 << 20;
 
 const PHYSICAL_OFFSET_AT: usize = 28;
 
-/// Where a record went.
+/// The new position of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Relocation {
-    /// Where the file before it is closed by a blank.
+    /// If the record starts a new file, the position of the blank marker that ends the previous file.
     pub(super) blank: Option<PhysicalOffset>,
     pub(super) at: PhysicalOffset,
 }
 
-/// Gives places in order.
+/// Assigns new positions to records, in log order.
 #[derive(Debug)]
 pub(super) struct Relocator {
     segment_bytes: i64,
     end: PhysicalOffset,
-    /// Below it nothing moves.
+    /// Records below this offset keep their position.
     unmoved_below: PhysicalOffset,
-    /// Half messages: where they were, and where they are.
+    /// Maps the old offset of each half message to its new offset.
     half_offsets: BTreeMap<PhysicalOffset, PhysicalOffset>,
-    /// Committed transactions whose half message is not there.
+    /// Number of committed transactions whose half message was not found.
     missing_half_messages: u64,
 }
 
 impl Relocator {
-    /// For a log that begins at `start`.
+    /// Creates a relocator for a log that begins at `start`.
     pub(super) fn new(start: PhysicalOffset, segment_bytes: i64) -> Relocator {
         Relocator {
             segment_bytes,
@@ -57,27 +60,28 @@ impl Relocator {
         }
     }
 
-    /// The end of the new log.
+    /// Returns the end of the new log.
     pub(super) fn end(&self) -> PhysicalOffset {
         self.end
     }
 
-    /// Half messages of which no end was seen; some may have been rolled back.
+    /// Returns the number of half messages for which no commit was seen. Some may have been rolled back.
     pub(super) fn open_transactions(&self) -> usize {
         self.half_offsets.len()
     }
 
-    /// Committed transactions whose half message is gone; their records say 0 now.
+    /// Returns the number of committed transactions whose half message was not found. Their prepared offset is set to
+    /// 0.
     pub(super) fn missing_half_messages(&self) -> u64 {
         self.missing_half_messages
     }
 
-    /// An ordinary log before the entries was copied up to here.
+    /// Records that the preceding ordinary commit log was copied unchanged up to `end`.
     pub(super) fn keep_up_to(&mut self, end: PhysicalOffset) {
         (self.end, self.unmoved_below) = (end, end);
     }
 
-    /// Appends the record to `out` as it reads in its new place.
+    /// Appends the record to `out`, rewritten for its new position.
     pub(super) fn relocate(&mut self, record: &RecordView<'_>, out: &mut BytesMut) -> Relocation {
         let size = i64::try_from(record.bytes.len()).unwrap_or(i64::MAX);
         let remaining = self.segment_bytes - self.end.0.rem_euclid(self.segment_bytes);
@@ -108,7 +112,8 @@ impl Relocator {
         }
     }
 
-    /// Where the half message of an ended transaction is now; 0, as if there had been none, when it is gone.
+    /// Returns the new offset of an ended transaction's half message. If it was not found, returns 0, which means no
+    /// half message.
     fn take_half_offset(&mut self, old: PhysicalOffset) -> PhysicalOffset {
         if old < self.unmoved_below {
             return old;
@@ -145,7 +150,7 @@ mod tests {
         RecordView::parse(bytes, BodyCrc::Check).unwrap()
     }
 
-    /// Places a record and returns it as it reads then.
+    /// Relocates a record and returns its new position and bytes.
     fn relocate(relocator: &mut Relocator, bytes: &[u8]) -> (Relocation, Vec<u8>) {
         let mut out = BytesMut::new();
         let relocation = relocator.relocate(&view(bytes), &mut out);
@@ -170,7 +175,7 @@ mod tests {
         let empty = record(0, &Message { body: b"", ..Message::default() }).len();
         for (body, blank) in [(SEGMENT as usize - 8 - empty, false), (SEGMENT as usize - 7 - empty, true)] {
             let mut relocator = Relocator::new(PhysicalOffset(0), SEGMENT);
-            // Not at the very beginning: a file always holds a record.
+            // Start at the second file rather than at offset 0, because a file always holds at least one record.
             relocator.end = PhysicalOffset(SEGMENT);
             let body = vec![b'x'; body];
             let (relocation, _) =
@@ -192,7 +197,7 @@ mod tests {
         assert_eq!(bytes, record(moved.at.0, &commit(relocation.at.0)));
         assert_eq!((relocator.open_transactions(), relocator.missing_half_messages()), (0, 0));
         let (moved, bytes) = relocate(&mut relocator, &record(700, &commit(300)));
-        assert_eq!(bytes, record(moved.at.0, &commit(0)), "its half message is not there any more");
+        assert_eq!(bytes, record(moved.at.0, &commit(0)), "the half message is no longer tracked");
         assert_eq!(relocator.missing_half_messages(), 1);
     }
 
@@ -212,10 +217,11 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
-        /// Whatever the records: the new log is one unbroken row of valid records and blanks, and none lies behind its old place.
+        /// For any records, the new log is a contiguous sequence of valid records and blanks, and no record moves to a
+        /// higher offset.
         #[test]
         fn the_new_log_is_contiguous_and_valid(bodies in proptest::collection::vec(0usize..900, 1..40)) {
-            let mut placer = Relocator::new(PhysicalOffset(SEGMENT), SEGMENT);
+            let mut relocator = Relocator::new(PhysicalOffset(SEGMENT), SEGMENT);
             let (mut old, mut end) = (SEGMENT, SEGMENT);
             for body in bodies {
                 let body = vec![b'b'; body];
@@ -224,19 +230,19 @@ mod tests {
                 if old.rem_euclid(SEGMENT) + 48 + size + 8 > SEGMENT {
                     old = old - old.rem_euclid(SEGMENT) + SEGMENT;
                 }
-                let (placed, bytes) = relocate(&mut placer, &record(old + 48, &message));
-                prop_assert!(matches!(parse_at(&bytes, placed.at, BodyCrc::Check), RecordParseResult::Record(_)));
-                prop_assert!(placed.at.0 < old + 48);
-                let (left, fits) = (SEGMENT - end.rem_euclid(SEGMENT), placed.at.0.rem_euclid(SEGMENT) + size + 8);
-                prop_assert!(fits <= SEGMENT, "a blank fits behind it");
-                match placed.blank {
-                    None => prop_assert_eq!(placed.at.0, end),
-                    Some(blank) => prop_assert_eq!((blank.0, placed.at.0), (end, end + left)),
+                let (relocation, bytes) = relocate(&mut relocator, &record(old + 48, &message));
+                prop_assert!(matches!(parse_at(&bytes, relocation.at, BodyCrc::Check), RecordParseResult::Record(_)));
+                prop_assert!(relocation.at.0 < old + 48);
+                let (left, fits) = (SEGMENT - end.rem_euclid(SEGMENT), relocation.at.0.rem_euclid(SEGMENT) + size + 8);
+                prop_assert!(fits <= SEGMENT, "a blank marker fits after the record");
+                match relocation.blank {
+                    None => prop_assert_eq!(relocation.at.0, end),
+                    Some(blank) => prop_assert_eq!((blank.0, relocation.at.0), (end, end + left)),
                 }
-                end = placed.at.0 + size;
+                end = relocation.at.0 + size;
                 old += 48 + size;
             }
-            prop_assert_eq!(placer.end().0, end);
+            prop_assert_eq!(relocator.end().0, end);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the operator reads. Pure.
+//! Formatting of the import's output for the operator. This module does no I/O.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -16,7 +16,7 @@ pub(super) struct MemberLine<'a> {
     pub(super) crashed: bool,
 }
 
-/// The members, and which of them is imported.
+/// Formats the table of members and explains which one is imported.
 pub(super) fn members_table(lines: &[MemberLine<'_>], chosen: usize) -> String {
     let width = lines.iter().map(|line| line.root.display().to_string().len()).max().unwrap_or(0).max(5);
     let mut text = format!("{:width$}  LAST TERM  LAST INDEX  COMMITTED  CURRENT TERM  ENDED BY\n", "STORE");
@@ -32,15 +32,15 @@ pub(super) fn members_table(lines: &[MemberLine<'_>], chosen: usize) -> String {
             number(index),
             known(line.candidate.committed),
             number(line.term),
-            if line.crashed { "a crash or kill" } else { "a stop" }
+            if line.crashed { "a crash or kill" } else { "a graceful shutdown" }
         );
     }
     let imported = lines.get(chosen).map(|line| line.root.display().to_string()).unwrap_or_default();
     let explanation = match lines {
-        [_] => "it is the only one given. Acknowledged messages are surely in it only if no other member has a later term, or a higher \
-                index of the same term: compare, or name all members with --from"
+        [_] => "it is the only one given. It is certain to contain all acknowledged messages only if no other member \
+             has a later term, or a higher index in the same term: compare them, or name all members with --from"
             .to_owned(),
-        _ => format!("{}. By term and index an election goes too", reason(lines, chosen)),
+        _ => format!("{}. An election also decides by term and index", reason(lines, chosen)),
     };
     let _ = writeln!(text, "importing {imported}: {explanation}");
     text
@@ -62,36 +62,36 @@ fn reason(lines: &[MemberLine<'_>], chosen: usize) -> &'static str {
     } else if others().all(|other| other.last.map(|last| last.term) < term) {
         "its last term is the latest"
     } else {
-        "of the logs with the latest term it goes on furthest"
+        "it has the highest index among the logs with the latest term"
     }
 }
 
-/// What the summary is made of.
+/// The data for the final summary.
 pub(super) struct ImportSummary<'a> {
     pub(super) from: &'a Path,
     pub(super) to: &'a Path,
     pub(super) end: &'a ScanEnd,
     pub(super) committed: i64,
-    /// It was not the last leader.
+    /// Whether the imported member was not the last leader.
     pub(super) was_follower: bool,
     pub(super) stats: &'a ImportStats,
-    /// Begin and end of the new log.
+    /// Start and end offsets of the new log.
     pub(super) log: (PhysicalOffset, PhysicalOffset),
     pub(super) open_transactions: usize,
     pub(super) missing_half_messages: u64,
-    /// Topics of messages that topics.json does not have.
+    /// Topics that have messages but are missing from topics.json.
     pub(super) unknown_topics: &'a [String],
-    /// Config files taken over.
+    /// Number of config files copied.
     pub(super) config_files: usize,
-    /// Entries behind damage that were given up on request.
+    /// Whether entries after a corruption were discarded because of `--cut-damaged`.
     pub(super) truncated: bool,
     /// The `[[broker]]` table.
     pub(super) broker_toml: &'a str,
-    /// The table names the broker's .conf.
+    /// Whether `broker_toml` includes the broker's `.conf` file.
     pub(super) has_conf: bool,
 }
 
-/// The table at the end, and what to do next.
+/// Formats the final summary and the operator's next steps.
 pub(super) fn summary(outcome: &ImportSummary<'_>) -> String {
     let stats = outcome.stats;
     let (topics, queues) = stats.queues();
@@ -106,14 +106,14 @@ pub(super) fn summary(outcome: &ImportSummary<'_>) -> String {
     for note in notes(outcome) {
         let _ = writeln!(text, "note           {note}");
     }
-    text.push_str("\nTo serve it as a master write into container.toml");
+    text.push_str("\nTo serve it as a master, add this to container.toml");
     text.push_str(if outcome.has_conf {
         ":\n\n"
     } else {
         ", with the brokerName, brokerClusterName and ports it had:\n\n"
     });
     text.push_str(outcome.broker_toml);
-    text.push_str("\nAs members of a DLedger group instead: docs/migration/from-dledger.md\n");
+    text.push_str("\nTo run it as a DLedger group instead, see docs/migration/from-dledger.md\n");
     text
 }
 
@@ -122,47 +122,50 @@ fn notes(outcome: &ImportSummary<'_>) -> Vec<String> {
     let mut notes = Vec::new();
     if outcome.was_follower {
         notes.push(
-            "this member did not lead the group last: its topics, groups and offsets are as old as its last copy of the leader's (10 s \
-             if that worked); name the leader's directory too if you have it"
+            "this member was not the last leader: its topics, groups and offsets date from its last sync with the \
+             leader (up to 10 s old if syncing worked); name the leader's directory too if you have it"
                 .to_owned(),
         );
     }
     let uncommitted = end.last.map_or(0, |last| last.index.saturating_sub(outcome.committed));
     if uncommitted > 0 && outcome.committed >= 0 {
         notes.push(format!(
-            "{uncommitted} entries are newer than what this member knew to be committed; they are imported, since they may have been \
-             acknowledged. A producer whose send failed may find its message"
+            "{uncommitted} entries are newer than what this member knew to be committed; they are imported, since \
+             they may have been acknowledged. A producer whose send failed may find its message"
         ));
     }
     let reason = end.corruption.as_ref().map(|corruption| format!(": {corruption}")).unwrap_or_default();
     if outcome.truncated {
-        notes.push(format!("everything from position {} on is left out, by --cut-damaged{reason}", end.at));
+        notes.push(format!("everything from position {} on was discarded because of --cut-damaged{reason}", end.at));
     } else if end.corruption.is_some() {
-        notes.push(format!("what stands at position {} is no whole entry and is left out{reason}", end.at));
+        notes.push(format!("the data at position {} is not a complete entry and was skipped{reason}", end.at));
     }
     let mut note = |count: u64, text: &str| {
         if count > 0 {
             notes.push(format!("{count} {text}"));
         }
     };
-    note(stats.skipped, "entries of DLedger's own carry no message and are left out");
-    note(stats.missing_offsets, "numbers are missing within queues; consumers pass over them");
+    note(stats.skipped, "internal DLedger entries carry no message and were skipped");
+    note(stats.missing_offsets, "queue offsets are missing within queues; consumers skip them");
     note(
         stats.offset_restarts,
-        "times a queue's numbers began anew: its topic was deleted and made again, what was before is not shown",
+        "times a queue's offsets restarted because its topic was deleted and recreated; the earlier messages are \
+         not visible",
     );
-    note(stats.pending_timers, "messages of exact timers are not due yet; they are delivered at their time");
+    note(stats.pending_timers, "timer messages are not due yet; they will be delivered when due");
     note(
         outcome.open_transactions as u64,
-        "half messages of transactions have not been committed (or were rolled back); the leader will ask the producers of those that are open",
+        "half messages of transactions have not been committed (or were rolled back); the leader will check back \
+         with the producers of those that are open",
     );
     note(
         outcome.missing_half_messages,
-        "committed transactions do not know any more where their half message was; nothing needs that",
+        "committed transactions no longer refer to their half message; this is harmless",
     );
     if !outcome.unknown_topics.is_empty() {
         notes.push(format!(
-            "topics.json does not have these topics, which were deleted, or made seconds before the end; mqadmin updateTopic brings them back: {}",
+            "these topics are missing from topics.json because they were deleted, or created seconds before the \
+             broker stopped; mqadmin updateTopic restores them: {}",
             outcome.unknown_topics.join(", ")
         ));
     }
@@ -184,10 +187,9 @@ mod tests {
     #[test]
     fn the_members_are_a_table_and_the_choice_has_a_reason() {
         let lines = [line("/n0", Some((2, 12)), false), line("/n1", None, true)];
-        let expected = "STORE  LAST TERM  LAST INDEX  COMMITTED  CURRENT TERM  ENDED BY\n\
-                        /n0            2          12         10             3  a stop\n\
-                        /n1            -           -         -1             -  a crash or kill\n\
-                        importing /n0: its last term is the latest. By term and index an election goes too\n";
+        let expected = "STORE  LAST TERM  LAST INDEX  COMMITTED  CURRENT TERM  ENDED BY\n/n0            2          12         \
+             10             3  a graceful shutdown\n/n1            -           -         -1             -  a crash \
+             or kill\nimporting /n0: its last term is the latest. An election also decides by term and index\n";
         assert_eq!(members_table(&lines, 0), expected);
         assert!(members_table(&lines[..1], 0).contains("it is the only one given"));
         let reason = |others: &[(i64, i64)]| {
@@ -195,7 +197,7 @@ mod tests {
             let lines: Vec<MemberLine<'_>> = others.chain([line("/n0", Some((2, 12)), false)]).collect();
             super::reason(&lines, lines.len() - 1)
         };
-        assert_eq!(reason(&[(2, 11), (1, 90)]), "of the logs with the latest term it goes on furthest");
+        assert_eq!(reason(&[(2, 11), (1, 90)]), "it has the highest index among the logs with the latest term");
         assert_eq!(reason(&[(2, 12), (1, 90)]), "no other log is newer, and it was named first");
     }
 
@@ -221,26 +223,18 @@ mod tests {
             broker_toml: "[[broker]]\n",
             has_conf: true,
         };
-        let expected = "imported       /n0\n\
-            into           /new\n\
-            messages       3 of 0 topics in 0 queues\n\
-            bytes          400, the log goes from 0 to 400\n\
-            last entry     12 of term 2, known as committed: 10\n\
-            config files   4\n\
-            note           this member did not lead the group last: its topics, groups and offsets are as old as its last copy of the \
-            leader's (10 s if that worked); name the leader's directory too if you have it\n\
-            note           2 entries are newer than what this member knew to be committed; they are imported, since they may have been \
-            acknowledged. A producer whose send failed may find its message\n\
-            note           what stands at position 700 is no whole entry and is left out: magic 0x00000007 is none of a DLedger entry\n\
-            note           1 entries of DLedger's own carry no message and are left out\n\
-            note           topics.json does not have these topics, which were deleted, or made seconds before the end; mqadmin updateTopic \
-            brings them back: gone\n\
-            \n\
-            To serve it as a master write into container.toml:\n\
-            \n\
-            [[broker]]\n\
-            \n\
-            As members of a DLedger group instead: docs/migration/from-dledger.md\n";
+        let expected = "imported       /n0\ninto           /new\nmessages       3 of 0 topics in 0 queues\nbytes          400, \
+             the log goes from 0 to 400\nlast entry     12 of term 2, known as committed: 10\nconfig files   \
+             4\nnote           this member was not the last leader: its topics, groups and offsets date from its \
+             last sync with the leader (up to 10 s old if syncing worked); name the leader's directory too if you \
+             have it\nnote           2 entries are newer than what this member knew to be committed; they are \
+             imported, since they may have been acknowledged. A producer whose send failed may find its \
+             message\nnote           the data at position 700 is not a complete entry and was skipped: magic \
+             0x00000007 is not that of a DLedger entry\nnote           1 internal DLedger entries carry no message \
+             and were skipped\nnote           these topics are missing from topics.json because they were deleted, \
+             or created seconds before the broker stopped; mqadmin updateTopic restores them: gone\n\nTo serve it as \
+             a master, add this to container.toml:\n\n[[broker]]\n\nTo run it as a DLedger group instead, see \
+             docs/migration/from-dledger.md\n";
         assert_eq!(summary(&outcome), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! The import from begin to end.
+//! The steps of an import: choose a source, validate it, copy it and verify the result.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,25 +21,25 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::Options;
 use crate::store::record::{self, RecordParseResult};
 
-/// Progress is told after so many bytes of the source.
+/// Progress is reported each time this many source bytes have been read.
 const PROGRESS_INTERVAL_BYTES: i64 = 256 << 20;
 
-/// What an import needs of the machine.
+/// The environment in which an import runs.
 pub struct ImportContext<'a> {
-    /// Files of source and target.
+    /// The file system of the source and the target.
     pub disk: Arc<dyn Disk>,
-    /// What the configuration looks at.
+    /// The host environment used to load the configuration.
     pub outside: &'a HostEnv,
-    /// The time; it decides only what is told about timers, and names the index file.
+    /// The current time. It is used only to count pending timers for the summary and to name the index file.
     pub now: Millis,
-    /// Takes lines for the operator, while it runs.
+    /// Receives progress lines for the operator.
     pub log: &'a mut dyn FnMut(&str),
 }
 
-/// Imports, and returns the summary.
+/// Runs the import and returns the summary.
 ///
 /// # Errors
-/// [`ImportError`]; the source is as it was, the target is not there.
+/// Returns an [`ImportError`] if the import fails. The source is then unchanged and the target has not been created.
 pub fn run(arguments: &Arguments, context: &mut ImportContext<'_>) -> Result<String, ImportError> {
     let current_dir = context.outside.current_dir.clone();
     let locations = arguments.from.iter().map(|given| SourceLocation::parse(given, &current_dir));
@@ -64,7 +64,7 @@ pub fn run(arguments: &Arguments, context: &mut ImportContext<'_>) -> Result<Str
     imported
 }
 
-/// The member to import.
+/// Chooses the member to import and prints the table of members.
 fn choose_source<'a>(sources: &'a [Source], context: &mut ImportContext<'_>) -> Result<&'a Source, ImportError> {
     let candidates: Vec<_> = sources.iter().map(|source| source.candidate(sources)).collect();
     let index = selection::newest(&candidates);
@@ -86,7 +86,7 @@ fn choose_source<'a>(sources: &'a [Source], context: &mut ImportContext<'_>) -> 
     Ok(source)
 }
 
-/// One import, when it is known whose log it is.
+/// An import whose source has been chosen.
 struct Import<'a> {
     arguments: &'a Arguments,
     to: &'a Path,
@@ -147,14 +147,14 @@ impl Import<'_> {
         Ok(settings)
     }
 
-    /// Whether entries that follow the end are given up.
+    /// Returns whether `--cut-damaged` discards entries that follow `end`.
     fn is_truncated(&self, end: &ScanEnd) -> Result<bool, ImportError> {
         Ok(self.arguments.cut_damaged
             && !self.source.stopped_at(end)
             && scan::find_entry_after(&self.source.entries, end)?.is_some())
     }
 
-    /// An end with entries behind it is none.
+    /// Fails if entries follow `end`, because the scan then stopped at corruption rather than at the end of the log.
     fn check_end(&self, end: &ScanEnd) -> Result<(), ImportError> {
         if self.arguments.cut_damaged || self.source.stopped_at(end) {
             return Ok(());
@@ -172,7 +172,7 @@ impl Import<'_> {
         }
     }
 
-    /// No member knows of committed entries that are not there.
+    /// Fails if any member's committed index is beyond the last entry of the chosen log.
     fn check_committed(&self) -> Result<(), ImportError> {
         let last = self.source.end.last.map_or(-1, |last| last.index);
         let committed: Vec<i64> = self.sources.iter().map(|source| source.committed).collect();
@@ -187,7 +187,8 @@ impl Import<'_> {
         }
     }
 
-    /// The ordinary log, if there is one, leads up to the entries.
+    /// Checks that the preceding ordinary commit log, if any, ends where the DLedger log starts and has the same file
+    /// size.
     fn check_preceding_log(&self) -> Result<(), ImportError> {
         let (before, entries) = (&self.source.preceding_log, &self.source.entries);
         if before.is_empty() || before.end() == entries.start() && before.file_bytes() == entries.file_bytes() {
@@ -201,7 +202,8 @@ impl Import<'_> {
         })
     }
 
-    /// Topics, groups and offsets. And `timercheck`, which says which timers are delivered.
+    /// Copies the topic, group and offset files, and `timercheck`, which records which timers have been delivered.
+    /// Returns the number of files.
     fn copy_config(&self, disk: &dyn Disk) -> Result<usize, ImportError> {
         let (from, to) = (self.source.root.join("config"), self.target.root().join("config"));
         disk.create_dir(&to).map_err(ImportError::io("create", &to))?;
@@ -215,7 +217,8 @@ impl Import<'_> {
         Ok(entries.len())
     }
 
-    /// Builds queues and index and compares what is found with what was written.
+    /// Builds the consume queues and the index, and checks that the message count and end offset match what was
+    /// written.
     fn build_and_verify(
         &self,
         broker: crate::config::Broker,
@@ -242,12 +245,13 @@ impl Import<'_> {
     }
 }
 
-/// Where the log of a source begins.
+/// Returns the start offset of a source's log, including any preceding ordinary commit log.
 fn log_start(source: &Source) -> PhysicalOffset {
     if source.preceding_log.is_empty() { source.entries.start() } else { source.preceding_log.start() }
 }
 
-/// The names in topics.json; none when they cannot be read, which its broker will say.
+/// Returns the topic names in topics.json. If the file cannot be parsed, the list is empty and the broker reports the
+/// problem when it starts.
 fn read_topic_names(disk: &dyn Disk, config: &Path) -> Result<Vec<String>, ImportError> {
     let paths = ["topics.json", "topics.json.bak"].map(|name| config.join(name));
     let Some(path) = paths.iter().find(|path| disk.exists(path)) else {
@@ -269,14 +273,14 @@ fn unknown_topics(stats: &ImportStats, known: &[String]) -> Vec<String> {
     unknown_topics
 }
 
-/// Records on their way.
+/// Copies records from the source to the new commit log.
 struct Copier<'a> {
     relocator: Relocator,
     stats: ImportStats,
     output: CommitLogWriter,
     now: Millis,
     log: &'a mut dyn FnMut(&str),
-    /// The source's begin and end.
+    /// Start and end offsets of the source log.
     span: (PhysicalOffset, PhysicalOffset),
     last_reported: PhysicalOffset,
 }
@@ -295,7 +299,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// The ordinary log before the entries goes as it is.
+    /// Copies the preceding ordinary commit log unchanged.
     fn copy_commit_log(&mut self, source: &Source) -> Result<(), ImportError> {
         let files = &source.preceding_log;
         let mut reader = files.reader(files.start());
@@ -327,7 +331,7 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// The messages of the entries go to their new places.
+    /// Copies the messages of the DLedger entries to their new positions.
     fn copy_entries(&mut self, source: &Source) -> Result<ScanEnd, ImportError> {
         let files = &source.entries;
         scan::scan_entries(files, files.start(), &mut |entry, at| self.copy_entry(entry, at))

@@ -1,4 +1,4 @@
-//! From entry to entry through the data files, and what the end means.
+//! Scanning of DLedger data files, and telling the real end of the log from corruption.
 
 use super::error::ImportError;
 use super::log_files::LogFiles;
@@ -6,20 +6,20 @@ use crate::protocol::dledger_entry::{self, Entry, EntryCorruption, EntryId, HEAD
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Error;
 
-/// Where the entries end.
+/// The position where a scan found no further valid entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ScanEnd {
     pub(super) at: PhysicalOffset,
-    /// The last one; none when there is no entry.
+    /// The last valid entry, if any.
     pub(super) last: Option<EntryId>,
-    /// Something stands there that is no entry; none when nothing does.
+    /// The reason why the data at `at` is not a valid entry; `None` if nothing was written there.
     pub(super) corruption: Option<EntryCorruption>,
 }
 
-/// What is to be done with each entry and its position.
+/// A callback that receives each entry and its position.
 pub(super) type EntryVisitor<'a> = &'a mut dyn FnMut(&Entry<'_>, PhysicalOffset) -> Result<(), ImportError>;
 
-/// Shows all entries from the beginning of a file on.
+/// Calls `visit` for every entry from `from`, which must be the start of a file.
 pub(super) fn scan_entries(
     files: &LogFiles,
     from: PhysicalOffset,
@@ -47,7 +47,7 @@ pub(super) fn scan_entries(
     Ok(ScanEnd { at: reader.position(), last, corruption: None })
 }
 
-/// The end of the entries, found without reading more than the newest files.
+/// Finds the end of the entries by reading only the newest files.
 pub(super) fn find_end(files: &LogFiles) -> Result<ScanEnd, ImportError> {
     for base in files.file_starts().rev() {
         let mut reader = files.reader(base);
@@ -56,7 +56,8 @@ pub(super) fn find_end(files: &LogFiles) -> Result<ScanEnd, ImportError> {
             continue;
         }
         let end = scan_entries(files, base, &mut |_, _| Ok(()))?;
-        // A file whose first entry is torn: the end lies there, but the last entry before it.
+        // If the first entry of this file is torn, the last valid entry is in an earlier file, so the search continues
+        // there.
         if end.last.is_some() || base == files.start() {
             return Ok(end);
         }
@@ -64,10 +65,10 @@ pub(super) fn find_end(files: &LogFiles) -> Result<ScanEnd, ImportError> {
     Ok(ScanEnd { at: files.start(), last: None, corruption: None })
 }
 
-/// The first entry behind the end that is later than the last one before it. There is none behind a torn end, so with one the end is a
-/// hole in the log.
+/// Returns the position of the first entry after `end` that is newer than the last valid entry. No entry follows a torn
+/// tail, so finding one means that the log has a hole.
 pub(super) fn find_entry_after(files: &LogFiles, end: &ScanEnd) -> Result<Option<PhysicalOffset>, Error> {
-    // What stands at the end itself may have a good head.
+    // Start one byte later, because the corrupt entry at `end` may have a valid header.
     let mut reader = files.reader(end.at + 1);
     while !reader.is_at_end() {
         while reader.remaining() >= HEADER_BYTES && reader.fill(HEADER_BYTES)? {
@@ -79,7 +80,7 @@ pub(super) fn find_entry_after(files: &LogFiles, end: &ScanEnd) -> Result<Option
             }
             let is_later_entry = |at: &usize| {
                 let bytes = &bytes[*at..];
-                // Nearly all positions end here.
+                // This cheap test of the magic number rejects nearly all positions.
                 bytes[..3] == [0; 3] && bytes[3] != 0 && {
                     let position = reader.position() + i64::try_from(*at).unwrap_or(0);
                     dledger_entry::looks_like_later_entry(bytes, position, end.last)

@@ -1,29 +1,31 @@
-//! Whose log is imported: the one that would win an election among those that are there. Pure.
+//! Selection of the log to import: the one that would win an election among the given members. This module does no I/O.
 //!
-//! Of equal logs the one of the last leader: a follower's topics and offsets are up to 10 s older than its leader's.
+//! Among equal logs the last leader's is chosen, because a follower's topics and offsets are up to 10 s older than its
+//! leader's.
 
 use crate::protocol::dledger_entry::EntryId;
 
-/// One member as an election sees it, and what it knows to be committed.
+/// The election state and committed index of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub(super) last: Option<EntryId>,
-    /// Members among those given that voted for it last; a leader has a majority of all.
+    /// Number of given members whose last vote was for this member. A leader has the votes of a majority of the whole
+    /// group.
     pub(super) votes: usize,
-    /// The term in which it voted for itself last; so does also who loses.
+    /// The member's current term if it voted for itself in that term, which a losing candidate also does.
     pub(super) self_vote_term: Option<i64>,
-    /// -1 when it knows of none.
+    /// The committed index, or -1 if unknown.
     pub(super) committed: i64,
 }
 
-/// The number of the member to import; of equal ones the first.
+/// Returns the index of the member to import. The first member wins a tie.
 pub(super) fn newest(members: &[Candidate]) -> usize {
     let rank = |index: usize| (members[index].last, members[index].votes, members[index].self_vote_term);
     (1..members.len()).fold(0, |best, index| if rank(index) > rank(best) { index } else { best })
 }
 
-/// A member that knows entries behind `last` to be committed. Then the log that ends there has lost its end, or the members are of different
-/// groups.
+/// Returns the index of a member whose committed index is beyond `last`. If there is one, the log that ends at `last`
+/// has lost entries, or the members belong to different groups.
 pub(super) fn member_committed_beyond(committed: &[i64], last: i64) -> Option<usize> {
     committed.iter().position(|committed| *committed > last)
 }

@@ -1,5 +1,5 @@
-//! The lines of container.toml for the new store. They are read by the configuration's own code before anything is written, so what the
-//! operator is told to write down is what the queues were built with.
+//! The container.toml lines for the new store. The regular configuration loader parses them before anything is written,
+//! so the settings printed for the operator are those that the consume queues were built with.
 
 use std::path::{Path, PathBuf};
 
@@ -8,28 +8,28 @@ use super::source::Source;
 use crate::config::{self, Config, HostEnv};
 use crate::env::Disk;
 
-/// Stands in the lines where the operator has to write the broker's name: the directory does not tell it.
+/// A placeholder that the operator must replace, because the store directory does not record the broker's name.
 const PLACEHOLDER_BROKER_NAME: &str = "the-name-it-had";
 
 /// The `[[broker]]` table of the new store.
 pub(super) struct Settings {
-    /// As it belongs into container.toml.
+    /// The text to add to container.toml.
     pub(super) lines: String,
     pub(super) broker: config::Broker,
     pub(super) warnings: config::Warnings,
 }
 
-/// What the operator gave.
+/// The command-line options that affect the settings.
 pub(super) struct SettingsInput<'a> {
     /// The broker's `.conf`.
     pub(super) conf: Option<&'a Path>,
     /// `messageDelayLevel`.
     pub(super) delay_levels: Option<&'a str>,
-    /// The new store's place.
+    /// The root directory of the new store.
     pub(super) to: &'a Path,
 }
 
-/// Makes the lines and reads them.
+/// Generates the container.toml lines and parses them.
 pub(super) fn settings(
     input: &SettingsInput<'_>,
     source: &Source,
@@ -61,7 +61,7 @@ pub(super) fn settings(
     Ok(Settings { lines, broker, warnings })
 }
 
-/// Bytes of a consume queue file of the source; none when it has no queue.
+/// Returns the size of the source's consume queue files, or `None` if it has none.
 fn queue_file_bytes(disk: &dyn Disk, root: &Path) -> Result<Option<u64>, ImportError> {
     let queues = root.join("consumequeue");
     let subdirs = |dir: &PathBuf| -> Result<Vec<PathBuf>, ImportError> {

@@ -1,14 +1,14 @@
-//! A Java broker's directory in DLedger mode, opened for reading.
+//! Read-only access to the directory of a Java broker in DLedger mode.
 //!
 //! ```text
-//!   storePathRootDir/lock                     held shared meanwhile: no broker starts on what is being read
+//!   storePathRootDir/lock                     shared lock, so that no broker starts during the import
 //!                   /dledger-<selfId>/data    entries (storePathDLedgerCommitLog puts them elsewhere)
 //!                   /dledger-<selfId>/currterm, checkpoint    text: currTerm, voteLeader; endIndex, committedIndex
-//!                   /commitlog                ordinary files from before the broker became a member, if there are any
+//!                   /commitlog                ordinary files from before the broker used DLedger, if any
 //!                   /config                   topics, groups, offsets
 //! ```
 //!
-//! `dledger-<selfId>/index` is not needed: entries are found one behind the other.
+//! `dledger-<selfId>/index` is not needed, because entries are read sequentially.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ pub(super) struct SourceLocation {
 }
 
 impl SourceLocation {
-    /// `ROOT[,data=FOLDER]...[,commitlog=FOLDER]`; paths are relative to `current`.
+    /// Parses `ROOT[,data=DIR]...[,commitlog=DIR]`. Relative paths are resolved against `current_dir`.
     pub(super) fn parse(given: &str, current_dir: &Path) -> Result<SourceLocation, ImportError> {
         let invalid = |reason| ImportError::InvalidFrom { given: given.to_owned(), reason };
         let mut parts = given.split(',');
@@ -37,7 +37,7 @@ impl SourceLocation {
         let mut location = SourceLocation { root: current_dir.join(root), data: Vec::new(), commit_log: None };
         for part in parts {
             match part.split_once('=') {
-                Some((_, "")) | None => return Err(invalid("a folder is missing")),
+                Some((_, "")) | None => return Err(invalid("a directory is missing")),
                 Some(("data", dir)) => location.data.push(current_dir.join(dir)),
                 Some(("commitlog", dir)) => location.commit_log = Some(current_dir.join(dir)),
                 Some(_) => return Err(invalid("only data= and commitlog= are known")),
@@ -50,27 +50,27 @@ impl SourceLocation {
 /// One member's directory.
 pub(super) struct Source {
     pub(super) root: PathBuf,
-    /// The folder of its ordinary log.
+    /// The directory of the ordinary commit log.
     pub(super) commit_log: PathBuf,
-    /// The log before DLedger's; mostly empty.
+    /// The ordinary commit log from before the broker used DLedger. It is usually empty.
     pub(super) preceding_log: LogFiles,
     /// DLedger's log.
     pub(super) entries: LogFiles,
-    /// Where it ends, as far as the newest files say.
+    /// The end of the DLedger log, determined from the newest files only.
     pub(super) end: ScanEnd,
-    /// Its `currTerm`; none when the file is not there.
+    /// The member's `currTerm`; `None` if the file is missing.
     pub(super) term: Option<i64>,
-    /// Its `committedIndex`, -1 when unknown. Behind the truth by up to some seconds.
+    /// The member's `committedIndex`, or -1 if unknown. It can lag the real value by a few seconds.
     pub(super) committed: i64,
-    /// Its `dLegerSelfId`, by the name of DLedger's folder.
+    /// The member's `dLegerSelfId`, taken from the name of the DLedger directory.
     id: Option<String>,
-    /// Its `voteLeader`: for whom it voted in that term.
+    /// The member's `voteLeader`: the candidate that it voted for in its current term.
     vote: Option<String>,
-    /// The broker was not stopped, it ended.
+    /// Whether the broker exited without a graceful shutdown.
     pub(super) crashed: bool,
-    /// An ordered stop wrote this as the index of the last entry.
+    /// The index of the last entry, as recorded by a graceful shutdown.
     stopped_at: Option<i64>,
-    /// None when there is no lock file, as in a copy.
+    /// `None` if there is no lock file, as in a copied directory.
     _lock: Option<Box<dyn LockGuard>>,
 }
 
@@ -113,7 +113,7 @@ impl Source {
         })
     }
 
-    /// As an election sees it, with the votes of all that are given.
+    /// Returns this member's election state, counting the votes of the members in `all`.
     pub(super) fn candidate(&self, all: &[Source]) -> Candidate {
         let votes = all.iter().filter(|other| self.id.is_some() && other.vote == self.id).count();
         Candidate {
@@ -124,19 +124,19 @@ impl Source {
         }
     }
 
-    /// Whether it led last, or wanted to.
+    /// Returns whether this member was the leader or a candidate in its last term.
     pub(super) fn voted_for_itself(&self) -> bool {
         self.id.is_some() && self.vote == self.id
     }
 
-    /// Whether an ordered stop says that the entries end with the one before `end`: then bytes behind it are left over from before the log was cut
-    /// back, which DLedger does not erase.
+    /// Returns whether a graceful shutdown recorded the entry before `end` as the last one. Any later bytes are then
+    /// left over from a truncation, because DLedger does not erase truncated entries.
     pub(super) fn stopped_at(&self, end: &ScanEnd) -> bool {
         end.last.is_some() && end.last.map(|last| last.index) == self.stopped_at
     }
 }
 
-/// DLedger's own folder, and those of the data files.
+/// Returns the `dledger-<selfId>` directory and the directories of the data files.
 fn dledger_dirs(disk: &dyn Disk, location: &SourceLocation) -> Result<(Option<PathBuf>, Vec<PathBuf>), ImportError> {
     let mut names = disk.list(&location.root).map_err(ImportError::io("list", &location.root))?;
     names.retain(|entry| entry.is_dir && entry.name.starts_with("dledger-"));
@@ -149,7 +149,7 @@ fn dledger_dirs(disk: &dyn Disk, location: &SourceLocation) -> Result<(Option<Pa
             let names = names.into_iter().map(|entry| entry.name).collect();
             Err(ImportError::SeveralLogs { root: location.root.clone(), names })
         }
-        // Of several only the one that holds the data is meant.
+        // With several DLedger directories, use the one that contains the given data directory.
         (several, data) => Ok((
             several.iter().find(|dledger_dir| data.iter().any(|data| data.starts_with(dledger_dir))).cloned(),
             data.to_vec(),
@@ -157,7 +157,7 @@ fn dledger_dirs(disk: &dyn Disk, location: &SourceLocation) -> Result<(Option<Pa
     }
 }
 
-/// A text file of DLedger's; its `.bak` when a crash left only that.
+/// Reads a DLedger text file, or its `.bak` copy if a crash left only that.
 fn read_text(disk: &dyn Disk, path: &Path) -> Result<String, ImportError> {
     for path in [path.to_owned(), path.with_extension("bak")] {
         if disk.exists(&path) {
@@ -170,12 +170,12 @@ fn read_text(disk: &dyn Disk, path: &Path) -> Result<String, ImportError> {
     Ok(String::new())
 }
 
-/// The member of a folder `dledger-<selfId>`.
+/// Extracts the member ID from a directory name `dledger-<selfId>`.
 fn id(dledger_dir: &Path) -> Option<&str> {
     dledger_dir.file_name()?.to_str()?.strip_prefix("dledger-")
 }
 
-/// A value of a Java properties text.
+/// Returns the value of `key` in the text of a Java properties file.
 fn property<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     let mut pairs = text.lines().filter_map(|line| line.split_once('='));
     pairs.find(|(name, _)| name.trim() == key).map(|(_, value)| value.trim())

@@ -1,4 +1,4 @@
-//! What an import meets on its way, for the operator. Pure.
+//! Statistics of an import, for the operator's summary. This module does no I/O.
 
 use std::collections::HashMap;
 
@@ -11,26 +11,25 @@ use crate::protocol::topic_name;
 /// Counts over all records.
 #[derive(Debug, Default)]
 pub(super) struct ImportStats {
-    /// Messages, those before the entries included.
+    /// Number of messages, including those of the preceding ordinary commit log.
     pub(super) messages: u64,
-    /// Bytes of their records.
+    /// Total size of the message records.
     pub(super) bytes: u64,
     /// Entries that carry no message.
     pub(super) skipped: u64,
-    /// Numbers that are missing within queues.
+    /// Number of queue offsets that are missing within queues.
     pub(super) missing_offsets: u64,
-    /// Numbers that went back: a topic was deleted and made anew.
+    /// Number of times that a queue offset went backwards because its topic was deleted and recreated.
     pub(super) offset_restarts: u64,
-    /// Messages of the timer wheel that are due later than now.
+    /// Timer wheel messages that are not due yet.
     pub(super) pending_timers: u64,
-    /// When the first and the last of them were stored.
+    /// Store timestamps of the first and the last record.
     pub(super) store_time_range: Option<(Millis, Millis)>,
-    /// By topic, by queue: the number that should come next.
+    /// The next expected queue offset, by topic and queue ID.
     topics: HashMap<String, HashMap<i32, QueueOffset>>,
 }
 
 impl ImportStats {
-    /// One more record.
     pub(super) fn add_record(&mut self, record: &RecordView<'_>, now: Millis) {
         self.messages += 1;
         self.bytes += record.bytes.len() as u64;
@@ -47,7 +46,7 @@ impl ImportStats {
     }
 
     fn track_offset(&mut self, topic: &str, queue: i32, offset: QueueOffset) {
-        // Looked up before it is made: most topics are known, and a name on the heap for each record is not wanted.
+        // Look the topic up before inserting it, to avoid allocating its name for every record.
         if !self.topics.contains_key(topic) {
             self.topics.insert(topic.to_owned(), HashMap::new());
         }
@@ -58,12 +57,12 @@ impl ImportStats {
         *next = QueueOffset(offset.0.saturating_add(1));
     }
 
-    /// Topics and their queues.
+    /// Returns the number of topics and the number of queues.
     pub(super) fn queues(&self) -> (usize, usize) {
         (self.topics.len(), self.topics.values().map(HashMap::len).sum())
     }
 
-    /// Topics that messages are of.
+    /// Returns the names of the topics that have messages.
     pub(super) fn topics(&self) -> impl Iterator<Item = &str> {
         self.topics.keys().map(String::as_str)
     }

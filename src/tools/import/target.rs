@@ -1,5 +1,5 @@
-//! The new store while it is made. It stands beside its place as `<to>.importing` and gets its name when all of it is durable, so that what
-//! has the name is whole.
+//! Creation of the new store. It is built in `<to>.importing` and renamed once it is durable, so a store with the final
+//! name is always complete.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use crate::store::Progress;
 use crate::store::layout;
 use crate::store::{Event, Store};
 
-/// So many bytes are written at once.
+/// Size at which the write buffer is written to the file.
 const WRITE_BYTES: usize = 4 << 20;
-/// How often the progress of the last step is told.
+/// Interval between progress reports while the consume queues and the index are built.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Where the new store is made, and where it goes.
+/// The staging directory and the final path of the new store.
 pub(super) struct Target {
     disk: Arc<dyn Disk>,
     to: PathBuf,
@@ -30,7 +30,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Looks at the place; writes nothing yet.
+    /// Validates the target path without writing anything.
     pub(super) fn new(disk: &Arc<dyn Disk>, to: &Path, sources: &[&Path]) -> Result<Target, ImportError> {
         let mut name = to.as_os_str().to_owned();
         name.push(".importing");
@@ -42,13 +42,13 @@ impl Target {
             return Err(ImportError::Unfinished(staging_dir));
         }
         if disk.exists(to) {
-            // A file in its place cannot be listed.
+            // This also rejects a regular file at `to`, because listing it fails.
             let entries = disk.list(to).map_err(ImportError::io("list", to))?;
             if !entries.is_empty() {
                 return Err(ImportError::TargetInUse(to.to_owned()));
             }
             let parent = to.parent().unwrap_or(to);
-            let device = |path: &Path| disk.device(path).map_err(ImportError::io("look at", path));
+            let device = |path: &Path| disk.device(path).map_err(ImportError::io("inspect", path));
             if device(to)? != device(parent)? {
                 return Err(ImportError::MountPoint(to.to_owned()));
             }
@@ -56,21 +56,21 @@ impl Target {
         Ok(Target { disk: Arc::clone(disk), to: to.to_owned(), staging_dir })
     }
 
-    /// The folder it is made in.
+    /// Returns the staging directory.
     pub(super) fn root(&self) -> &Path {
         &self.staging_dir
     }
 
-    /// The folder of its log.
+    /// Returns the commit log directory within the staging directory.
     pub(super) fn commit_log(&self) -> PathBuf {
         self.staging_dir.join("commitlog")
     }
 
-    /// Makes the folders, if there is room for so many bytes.
+    /// Creates the directories and checks that `needed` bytes are free.
     pub(super) fn create_dirs(&self, needed: u64) -> Result<(), ImportError> {
         let commit_log = self.commit_log();
         self.disk.create_dir(&commit_log).map_err(ImportError::io("create", &commit_log))?;
-        let space = self.disk.space(&self.staging_dir).map_err(ImportError::io("look at", &self.staging_dir))?;
+        let space = self.disk.space(&self.staging_dir).map_err(ImportError::io("inspect", &self.staging_dir))?;
         if space.available < needed {
             let path = self.staging_dir.parent().unwrap_or(&self.staging_dir).to_owned();
             return Err(ImportError::InsufficientSpace { path, needed, available: space.available });
@@ -78,29 +78,29 @@ impl Target {
         Ok(())
     }
 
-    /// Takes over a file of the source's `config`.
+    /// Copies a file of the source's `config` directory to `dir`.
     pub(super) fn copy(&self, from: &Path, dir: &Path, name: &str) -> Result<(), ImportError> {
         let content = self.disk.read(from).map_err(ImportError::io("read", from))?;
         let path = dir.join(name);
         self.disk.replace(&path, &content, None).map_err(ImportError::io("write", &path))
     }
 
-    /// An import that is given up leaves nothing.
+    /// Removes the staging directory of a failed import.
     pub(super) fn abort(&self) {
         if let Err(error) = self.disk.remove_dir(&self.staging_dir) {
             tracing::warn!(path = %self.staging_dir.display(), %error, "cannot delete the unfinished import");
         }
     }
 
-    /// Builds queues and index from the log as a broker does that has lost them, which reads and checks every record once more; then stops
-    /// that store in order. Returns messages found and the end of the log.
+    /// Rebuilds the consume queues and the index from the commit log, as broker recovery does, which validates every
+    /// record again. Then shuts the store down gracefully. Returns the number of messages found and the end of the log.
     pub(super) fn build(
         &self,
         options: Options,
         now: Millis,
         log: &mut dyn FnMut(&str),
     ) -> Result<(u64, PhysicalOffset), ImportError> {
-        // Nothing waits for time here.
+        // No step here depends on elapsed time, so a constant monotonic time is enough.
         let now = Now { wall: now, steady: Moment(0) };
         let progress = Arc::new(Progress::default());
         let mut store = self.open(options, now, &progress, log)?;
@@ -109,7 +109,7 @@ impl Target {
         Ok((found, end))
     }
 
-    /// On another thread, so that this one can tell how far it is.
+    /// Opens the store on another thread, so that this thread can report progress.
     fn open(
         &self,
         options: Options,
@@ -132,14 +132,14 @@ impl Target {
                     log(&format!("consume queues and index: {done} of {total} bytes, {} messages", progress.records()));
                 }
                 Err(crossbeam_channel::RecvTimeoutError::Disconnected) => {
-                    let lost = std::io::Error::other("its thread ended");
+                    let lost = std::io::Error::other("the thread that opens the store exited unexpectedly");
                     return Err(ImportError::io("open", &self.staging_dir)(lost));
                 }
             }
         }
     }
 
-    /// Gives the new store its name.
+    /// Renames the staging directory to its final name and makes the rename durable.
     pub(super) fn finish(&self) -> Result<(), ImportError> {
         self.disk.sync_dir(&self.staging_dir).map_err(ImportError::io("sync", &self.staging_dir))?;
         self.disk.rename(&self.staging_dir, &self.to).map_err(ImportError::io("rename to", &self.to))?;
@@ -148,7 +148,7 @@ impl Target {
     }
 }
 
-/// An ordered stop: everything synced, the checkpoint written, `abort` gone.
+/// Shuts the store down gracefully: fsyncs all data, writes the checkpoint and removes the `abort` file.
 fn shut_down(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportError> {
     let mut events = Vec::new();
     store.drain();
@@ -166,19 +166,19 @@ fn shut_down(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportE
     }
 }
 
-/// Writes the files of a commit log one behind the other.
+/// Writes the files of a commit log sequentially.
 pub(super) struct CommitLogWriter {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     segment_bytes: i64,
     file: Option<Arc<dyn File>>,
     buffer: BytesMut,
-    /// Where the buffer goes.
+    /// The log offset at which the buffer will be written.
     at: PhysicalOffset,
 }
 
 impl CommitLogWriter {
-    /// Begins at the start of a file.
+    /// Creates a writer at `start`, which must be the start of a file.
     pub(super) fn new(disk: &Arc<dyn Disk>, dir: &Path, start: PhysicalOffset, segment_bytes: i64) -> CommitLogWriter {
         let (disk, dir) = (Arc::clone(disk), dir.to_owned());
         CommitLogWriter { disk, dir, segment_bytes, file: None, buffer: BytesMut::new(), at: start }
@@ -192,7 +192,7 @@ impl CommitLogWriter {
         self.at.0.rem_euclid(self.segment_bytes)
     }
 
-    /// Where records are appended to; they must not go beyond the end of the file.
+    /// Returns the buffer to append records to. The caller must not append beyond the end of the current file.
     pub(super) fn buffer(&mut self) -> Result<&mut BytesMut, Error> {
         if self.buffer.len() >= WRITE_BYTES {
             self.write()?;
@@ -216,7 +216,7 @@ impl CommitLogWriter {
         Ok(())
     }
 
-    /// Closes the file with a blank; what follows goes to the next one.
+    /// Ends the current file with a blank marker and fsyncs it. Later records go to the next file.
     pub(super) fn end_file(&mut self) -> Result<(), Error> {
         self.write()?;
         let (path, left) = (self.path(), self.segment_bytes - self.file_offset());
@@ -230,7 +230,7 @@ impl CommitLogWriter {
         Ok(())
     }
 
-    /// Everything is written and durable.
+    /// Writes the remaining data and fsyncs the last file and the directory.
     pub(super) fn finish(mut self) -> Result<(), Error> {
         if !self.buffer.is_empty() {
             self.write()?;

@@ -1,6 +1,6 @@
-//! Whole imports of made-up directories. That they are like Java's is for tests/interop to show.
+//! End-to-end tests of imports from synthetic directories. The interop tests cover directories written by Java.
 
-#![allow(clippy::disallowed_methods, reason = "tests make and look at files themselves")]
+#![allow(clippy::disallowed_methods, reason = "tests create and inspect files directly")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use crate::store::record::{self, RecordParseResult};
 
 const FILE_BYTES: usize = 4096;
 
-/// A machine of which the configuration knows nothing but files.
+/// Returns a host environment with real files and fixed values for everything else.
 fn outside() -> HostEnv {
     HostEnv {
         read: Box::new(|path| SystemDisk.read(path)),
@@ -32,14 +32,14 @@ fn outside() -> HostEnv {
     }
 }
 
-/// A member's directory that is being made.
+/// A builder for the directory of a DLedger member.
 struct Member {
     root: PathBuf,
-    /// Start of its data files.
+    /// Start offset of the first data file.
     start: usize,
     data: Vec<u8>,
     id: EntryId,
-    /// Where each entry begins.
+    /// Start offset of each entry.
     entries: Vec<usize>,
     queue_offset: i64,
 }
@@ -55,7 +55,8 @@ impl Member {
         Member { root, start: 0, data: Vec::new(), id, entries: Vec::new(), queue_offset: 0 }
     }
 
-    /// The log begins at this position, index and queue offset: what was before was deleted, or was no DLedger log.
+    /// Starts the log at the given position, index and queue offset, as if earlier data had been deleted or were an
+    /// ordinary commit log.
     fn starting(self, start: usize, index: i64, queue_offset: i64) -> Member {
         Member { start, id: EntryId { index, ..self.id }, queue_offset, ..self }
     }
@@ -76,7 +77,7 @@ impl Member {
         self.id.index += 1;
     }
 
-    /// Messages with bodies of these lengths.
+    /// Appends messages with bodies of the given lengths.
     fn messages(mut self, bodies: &[usize]) -> Member {
         for len in bodies {
             let body = vec![b'b'; *len];
@@ -93,7 +94,7 @@ impl Member {
         self
     }
 
-    /// DLedger's checkpoint, and whether the broker was stopped in order.
+    /// Writes DLedger's checkpoint. Unless `stopped` is set, also writes the `abort` file that a crash leaves.
     fn checkpoint(self, committed: i64, end: i64, stopped: bool) -> Member {
         let dledger_dir = self.root.join("dledger-n0");
         fs::create_dir_all(&dledger_dir).unwrap();
@@ -126,7 +127,7 @@ impl Member {
     }
 }
 
-/// Files of a log.
+/// Writes `data` as log files, beginning at offset `start`.
 fn write(dir: &Path, start: usize, data: &[u8]) {
     fs::create_dir_all(dir).unwrap();
     for (number, chunk) in data.chunks(FILE_BYTES).enumerate() {
@@ -152,7 +153,7 @@ fn import_from(from: Vec<String>, to: &Path, cut_damaged: bool) -> Result<String
     run(&arguments, &mut machine)
 }
 
-/// The new store holds one queue with these numbers and lengths of bodies, and nothing else.
+/// Asserts that the new store contains exactly one queue, with the expected queue offsets and body lengths.
 fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
     let mut names: Vec<PathBuf> =
         fs::read_dir(to.join("commitlog")).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -169,7 +170,7 @@ fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
             _ => break,
         }
     }
-    assert_eq!(found, expected, "the log");
+    assert_eq!(found, expected, "records in the commit log");
     assert!(!to.join("abort").exists() && to.join("config/timercheck").exists());
     assert!(to.join("config/consumerOffset.json").exists());
     let lines = format!(
@@ -182,7 +183,7 @@ fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
     let store = Store::open(options, Arc::new(SystemDisk), Now::default(), &Progress::default()).unwrap();
     let range = store.view().queue_range("TopicTest", QueueId(1));
     let offsets = (expected[0].0, expected[expected.len() - 1].0 + 1);
-    assert_eq!((range.min.0, range.max.0), offsets, "the queue");
+    assert_eq!((range.min.0, range.max.0), offsets, "offset range of the consume queue");
 }
 
 #[test]
@@ -193,7 +194,7 @@ fn imports_several_files_with_blanks_and_internal_entries() {
     let member = Member::new(directory.path(), "a").messages(&bodies[..4]).internal_entry(2).internal_entry(3);
     let member = member.messages(&bodies[4..]).checkpoint(10, 10, false).written();
     let summary = member.import(&to).unwrap();
-    assert!(summary.contains("2 entries of DLedger's own"), "{summary}");
+    assert!(summary.contains("2 internal DLedger entries"), "{summary}");
     let expected: Vec<(i64, usize)> = (0..).zip(bodies).collect();
     check(&to, 0, &expected);
 }
@@ -238,7 +239,7 @@ fn imports_a_commit_log_that_precedes_the_dledger_log() {
         if number > 0 {
             let end = old.len().next_multiple_of(FILE_BYTES);
             old.extend(blank((end - old.len()) as i32));
-            // What stands behind the filler has no meaning.
+            // The bytes after a blank marker must be ignored.
             old.resize(end, 0xFF);
         }
     }
@@ -258,23 +259,23 @@ fn imports_a_commit_log_that_precedes_the_dledger_log() {
 #[test]
 fn a_torn_tail_is_skipped() {
     let torn = [
-        ("cut", Member::truncate as fn(Member, usize) -> Member, 30),
-        ("spoilt", |member: Member, at| member.corrupt(2, at, b"?"), 48 + 90),
-        ("head only", Member::truncate, 3890),
+        ("truncated", Member::truncate as fn(Member, usize) -> Member, 30),
+        ("corrupted", |member: Member, at| member.corrupt(2, at, b"?"), 48 + 90),
+        ("header only", Member::truncate, 3890),
     ];
     for (name, tear, at) in torn {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
         let member = Member::new(directory.path(), "a").messages(&[100, 100, 3800]).checkpoint(1, 1, false);
         let summary = tear(member, at).written().import(&to).unwrap();
-        assert!(summary.contains("is no whole entry and is left out"), "{name}: {summary}");
+        assert!(summary.contains("is not a complete entry and was skipped"), "{name}: {summary}");
         check(&to, 0, &[(0, 100), (1, 100)]);
     }
 }
 
 #[test]
 fn corruption_before_later_entries_fails_unless_truncation_is_requested() {
-    // In the newest file, and in one before it; the last case is a page that never reached the disk.
+    // Corrupt the newest file, then an earlier file. The last case simulates a page that never reached the disk.
     for (entry, at, with, hole) in [(9, 48 + 90, &b"?"[..], false), (5, 48 + 90, b"?", false), (1, 0, &[0; 40], true)] {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
@@ -287,7 +288,10 @@ fn corruption_before_later_entries_fails_unless_truncation_is_requested() {
             }
             other => panic!("{other:?}"),
         }
-        assert!(!to.exists() && fs::read_dir(directory.path()).unwrap().count() == 1, "nothing is left");
+        assert!(
+            !to.exists() && fs::read_dir(directory.path()).unwrap().count() == 1,
+            "a failed import leaves no files"
+        );
         let summary = import(&[&member], &to, true).unwrap();
         assert!(summary.contains("everything from position"), "{summary}");
         let expected: Vec<(i64, usize)> = (0..entry as i64).map(|number| (number, 850)).collect();
@@ -301,7 +305,7 @@ fn stale_entries_of_an_old_leader_are_ignored_after_a_graceful_shutdown() {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
         let mut member = Member::new(directory.path(), "a").messages(&[100, 100]);
-        // Entries of a term that lost, behind the last one that was agreed on.
+        // Append stale entries of an earlier term after the last committed entry.
         member.id = EntryId { term: 1, index: 7 };
         let member = member.messages(&[100, 100]).checkpoint(1, 1, stopped).written();
         let imported = member.import(&to);
@@ -342,22 +346,22 @@ fn invalid_input_is_rejected_and_leaves_no_files() {
         assert!(text.contains(part), "{text}");
     };
     refused(import(&[&member, &member], &to, false), "named twice");
-    refused(member.import(&member.root.join("new")), "one in the other");
+    refused(member.import(&member.root.join("new")), "must not be nested");
     fs::write(member.root.join("lock"), "lock").unwrap();
     let held = SystemDisk.lock(&member.root.join("lock")).unwrap();
-    refused(member.import(&to), "its broker still runs");
+    refused(member.import(&to), "its broker is still running");
     drop(held);
     let empty = Member::new(directory.path(), "empty");
-    refused(empty.import(&to), "holds no log of DLedger");
+    refused(empty.import(&to), "contains no DLedger log");
     write(&empty.root.join("commitlog"), 0, &record(0, &Message::default()));
     refused(empty.import(&to), "opens as it is");
     write(&empty.root.join("dledger-n1/data"), 0, &record(0, &Message::default()));
-    refused(empty.import(&to), "is none of a DLedger entry");
+    refused(empty.import(&to), "is not that of a DLedger entry");
     write(&empty.root.join("dledger-n2/data"), 0, &[]);
     refused(empty.import(&to), "several members (dledger-n1, dledger-n2)");
     fs::remove_file(member.root.join("config/topics.json")).unwrap();
     refused(member.import(&to), "rocksDBConfigToJson");
-    assert!(!to.exists(), "nothing is left");
+    assert!(!to.exists(), "a failed import leaves no files");
     fs::create_dir_all(directory.path().join("to.importing")).unwrap();
     refused(member.import(&to), "one was interrupted");
     fs::create_dir_all(to.join("commitlog")).unwrap();

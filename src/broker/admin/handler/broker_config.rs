@@ -1,5 +1,7 @@
-//! The broker itself: 25, 26, 43, 45, 402, 907 (Java: `AdminBrokerProcessor`). Its runtime figures are in `runtime_info`.
-//! Not served, code 3: 27 (TRIGGER_DELETE_FILES), which has no handler in Java either.
+//! Requests that read or update the broker's configuration and export its offset tables (Java: `AdminBrokerProcessor`).
+//!
+//! Runtime statistics are in `runtime_info.rs`. TRIGGER_DELETE_FILES (27) is rejected as unsupported (response code 3);
+//! Java has no handler for it either.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -19,8 +21,8 @@ use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::requests::Outcome;
 
 impl Core {
-    /// UPDATE_BROKER_CONFIG: all keys of the request or none. Keys that the broker has from its own properties file are
-    /// written back there before the answer.
+    /// Handles UPDATE_BROKER_CONFIG, applying either all keys of the request or none. Keys that came from the broker's
+    /// own properties file are written back to that file before the response is sent.
     pub(crate) fn update_config(
         &mut self,
         now: Millis,
@@ -33,8 +35,9 @@ impl Core {
         let text = std::str::from_utf8(&body)
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
         let (config, changes) = self.turn.config.update(text).map_err(config_update_error)?;
-        // Not with any other key: the file may have other voters than the group. And also when the value is in force here already: this member may have
-        // been told before it led.
+        // Only a request that names a membership key changes the voters, because the configuration file may list other
+        // voters than the Raft group has. Such a request does so even if this broker already has the value, since it
+        // may have received the update before it became leader.
         if ["dLegerPeers", "raft.learners"].iter().any(|key| text.contains(key)) {
             self.change_voters(now, config.dledger.as_ref(), actions)?;
         }
@@ -46,7 +49,8 @@ impl Core {
             self.config_version.next(now, 0);
             self.turn.reconfigure(Arc::new(config));
             actions.push(Action::Reconfigure { config: Arc::clone(&self.turn.config) });
-            // The container dials members whom it does not know yet, and starts this broker with these settings should it fail.
+            // On this action the container also connects to any new group members, and keeps these settings for
+            // restarting the broker after a failure.
             actions.push(Action::RegisterTopics);
         }
         if self.turn.config.requests.permission != permission {
@@ -56,7 +60,8 @@ impl Core {
         Ok(Outcome::Deferred)
     }
 
-    /// GET_BROKER_CONFIG: every key with its value, as properties. (Java's changes the configuration while it shows it.)
+    /// Handles GET_BROKER_CONFIG: returns every key and value in properties format. Unlike in Java, this does not
+    /// modify the configuration.
     pub(crate) fn get_config(&self) -> Command {
         let mut text = String::new();
         for (key, value) in self.turn.config.effective() {
@@ -70,17 +75,18 @@ impl Core {
     }
 }
 
-/// GET_ALL_CONSUMER_OFFSET: what a Java slave copies.
+/// Handles GET_ALL_CONSUMER_OFFSET, which a Java slave uses to replicate the consumer offsets.
 pub(crate) fn all_consumer_offsets(consumption: &Consumption) -> Command {
     Command { body: consumption.offsets.to_json().into(), ..ok() }
 }
 
-/// GET_ALL_DELAY_OFFSET: what a Java slave copies.
+/// Handles GET_ALL_DELAY_OFFSET, which a Java slave uses to replicate the progress of the delay levels.
 pub(crate) fn all_delay_offsets(schedule: &Schedule) -> Command {
     Command { body: schedule.delays.to_json().into(), ..ok() }
 }
 
-/// Java accepts any key it has a setter for; here a request is refused when a part of it would have no effect.
+/// Converts validation errors to the request's error. Java accepts any key that has a setter, whereas this broker
+/// rejects a request if any part of it would have no effect.
 fn config_update_error(errors: Errors) -> Error {
     let reason = errors.to_string();
     if errors.is_black_listed() { Error::ConfigForbidden { reason } } else { Error::InvalidParameter { reason } }

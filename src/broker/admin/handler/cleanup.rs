@@ -1,5 +1,7 @@
-//! What an operator has cleaned up by hand: 306, 316, 329 (Java: `AdminBrokerProcessor`). The answer comes when the work is
-//! ordered; files go behind it, as those of a deleted topic do.
+//! Manual cleanup requests (Java: `AdminBrokerProcessor`).
+//!
+//! The response is sent as soon as the cleanup is scheduled. The files are deleted in the background, as for a deleted
+//! topic.
 
 use std::sync::Arc;
 
@@ -12,14 +14,15 @@ use crate::protocol::topic_name;
 use crate::broker::engine::request::ok;
 use crate::broker::requests::Outcome;
 
-/// CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG.
-pub(crate) fn clean(turn: &Turn, cleaning: CleanupTarget, actions: &mut Vec<Action>) -> Outcome {
-    tracing::info!(broker = %turn.identity, ?cleaning, "cleaning asked for");
-    actions.push(Action::Clean(cleaning));
+/// Handles CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG.
+pub(crate) fn clean(turn: &Turn, cleanup: CleanupTarget, actions: &mut Vec<Action>) -> Outcome {
+    tracing::info!(broker = %turn.identity, ?cleanup, "manual cleanup requested");
+    actions.push(Action::Clean(cleanup));
     ok().into()
 }
 
-/// CLEAN_UNUSED_TOPIC: queues of topics that are not in the table, such as a deletion that a crash cut short left.
+/// Handles CLEAN_UNUSED_TOPIC: deletes the queues of topics that are not in the topic table, such as those left by a
+/// crash during a topic deletion.
 pub(crate) fn clean_unused_topics(
     catalogue: &Catalogue,
     stats: &mut Stats,
@@ -32,7 +35,7 @@ pub(crate) fn clean_unused_topics(
     };
     let unused: Vec<Arc<str>> = turn.view.topics().into_iter().filter(|topic| !in_use(topic)).collect();
     for topic in unused {
-        tracing::info!(broker = %turn.identity, %topic, "queues of an unknown topic deleted");
+        tracing::info!(broker = %turn.identity, %topic, "deleting the queues of a topic that is not in the topic table");
         stats.remove_topic(&topic);
         actions.push(Action::DeleteTopic { topic });
     }

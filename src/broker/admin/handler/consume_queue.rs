@@ -1,4 +1,4 @@
-//! QUERY_CONSUME_QUEUE (321): units of a consume queue as they are stored.
+//! QUERY_CONSUME_QUEUE (321), which returns raw consume queue entries.
 
 use super::query_message::Query;
 use crate::broker::clients::Clients;
@@ -14,10 +14,10 @@ use crate::store::{ReadError, ReadMode, View};
 use super::stats::StatsQuery;
 use crate::broker::engine::request::ok_json;
 
-/// Units of one answer at most, whatever is asked for.
+/// Maximum number of entries in one response, regardless of the requested count.
 const ENTRIES_MAX: i64 = 10_000;
 
-/// The units to be read, and all of the answer but them.
+/// A range of consume queue entries to read, and the response body to which they are added.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumeQueueQuery {
     topic: String,
@@ -27,7 +27,7 @@ pub struct ConsumeQueueQuery {
     body: ConsumeQueueUnits,
 }
 
-/// QUERY_CONSUME_QUEUE.
+/// Validates a QUERY_CONSUME_QUEUE request and builds the query for it.
 pub(crate) fn consume_queue(
     catalogue: &Catalogue,
     clients: &Clients,
@@ -61,7 +61,7 @@ pub(crate) fn consume_queue(
 }
 
 impl ConsumeQueueQuery {
-    /// Reads the units and answers.
+    /// Reads the entries and builds the response.
     pub(crate) fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         let mut body = self.body.clone();
         for index in 0..self.count {

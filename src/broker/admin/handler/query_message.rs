@@ -1,7 +1,8 @@
-//! Lookups that only read the store: 12, 29, 32, 33.
+//! Read-only store lookups: a message by offset or key, a queue offset by time, and a queue's earliest store time.
 //!
-//! The core checks the request and makes a [`Query`]; a reader runs it against the store's view, first with what is in
-//! the page cache, else on the I/O pool, and answers. Nothing is decided afterwards.
+//! The core validates the request and builds a [`Query`]. A reader task runs it against the store's view, first using
+//! only the page cache and then, if necessary, on the I/O pool. The reader sends the response without involving the
+//! core again.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::lite;
 use crate::store::{KeyQuery, ReadError, ReadMode, View};
 
-/// Messages a query for a unique key returns at most (Java: `defaultQueryMaxNum`).
+/// Maximum number of messages returned for a unique key (Java: `defaultQueryMaxNum`).
 const UNIQUE_KEY_MESSAGES_MAX: usize = 32;
 
 /// `indexType` of a query by tag.
@@ -29,7 +30,7 @@ const TAG_INDEX: &str = "T";
 pub struct KeyLookup {
     topic: Arc<str>,
     key: Arc<str>,
-    /// By tag instead of by key (`indexType` T, since 5.5).
+    /// Whether `key` is a tag rather than a message key (`indexType` T, since RocketMQ 5.5).
     by_tag: bool,
     messages_max: usize,
     begin: Millis,
@@ -41,7 +42,7 @@ pub struct KeyLookup {
 pub enum Query {
     /// VIEW_MESSAGE_BY_ID.
     Message {
-        /// Where it starts.
+        /// The commit log offset of the message.
         physical_offset: PhysicalOffset,
     },
     /// QUERY_MESSAGE.
@@ -52,9 +53,9 @@ pub enum Query {
         topic: Arc<str>,
         /// The queue.
         queue: QueueId,
-        /// The time.
+        /// The store time to search for.
         time: Millis,
-        /// Which of several messages of that time.
+        /// Selects the first or the last message if several have that store time.
         boundary: Boundary,
     },
     /// GET_EARLIEST_MSG_STORETIME.
@@ -68,7 +69,7 @@ pub enum Query {
     Stats(super::stats::StatsQuery),
 }
 
-/// Checks a lookup and has it run.
+/// Decodes a lookup request into the query that a reader task will run.
 pub(crate) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
     let ext = &command.ext;
     let query = match command.code {
@@ -109,11 +110,11 @@ fn key_query(turn: &Turn, header: &QueryMessageRequest<'_>) -> KeyLookup {
 }
 
 impl Query {
-    /// Looks up and answers.
+    /// Runs the lookup and builds the response.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] when the page cache does not hold what is needed and `patience` forbids to wait; the
-    /// caller runs the query again where it may.
+    /// [`ReadError::WouldBlock`] if `read_mode` is `CacheOnly` and the data is not in the page cache. The caller then
+    /// runs the query again on a thread that may block.
     pub fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         match self {
             Query::Message { physical_offset: at } => Ok(match view.record_at(*at, read_mode)? {
@@ -141,7 +142,7 @@ impl Query {
 
 fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<Command, ReadError> {
     if read_mode == ReadMode::CacheOnly {
-        // An index is spread over its file; somewhere the device will be needed.
+        // An index lookup reads from all over the index file, so assume that it needs disk I/O.
         return Err(ReadError::WouldBlock);
     }
     let KeyLookup { topic, key, by_tag: tag, messages_max, begin, end } = lookup;

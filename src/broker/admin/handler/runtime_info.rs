@@ -1,7 +1,8 @@
-//! GET_BROKER_RUNTIME_INFO (28): the table behind `brokerStatus`, `clusterList` and the dashboard (Java:
-//! `AdminBrokerProcessor.prepareRuntimeInfo`, `StoreStatsService`).
+//! GET_BROKER_RUNTIME_INFO (28), the statistics shown by `mqadmin brokerStatus`, `mqadmin clusterList` and the
+//! dashboard (Java: `AdminBrokerProcessor.prepareRuntimeInfo`, `StoreStatsService`).
 //!
-//! All keys of a Java 5.5.0 broker are there. Thread pools that this broker does not have show an empty queue.
+//! The table has every key that a Java 5.5.0 broker reports. Java thread pools that this broker does not have are
+//! reported with an empty queue.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -17,7 +18,7 @@ use crate::protocol::topic_name;
 
 use super::stats::StatsQuery;
 
-/// `MQVersion` of [`crate::protocol::codes::version::OURS`] as a text.
+/// The `MQVersion` name of the RocketMQ version that this broker reports.
 const VERSION: &str = "V5_5_0";
 
 #[derive(Default)]
@@ -29,7 +30,8 @@ impl RuntimeInfoTable {
     }
 }
 
-/// Gathers the table; the time of the oldest message may have to be read from disk.
+/// Collects the runtime statistics. Returns a query because the store time of the oldest message may have to be read
+/// from disk.
 pub(crate) fn runtime_info(schedule: &Schedule, stats: &Stats, turn: &Turn) -> Query {
     let mut table = RuntimeInfoTable::default();
     put_identity(turn, &mut table);
@@ -101,7 +103,8 @@ fn put_store(turn: &Turn, table: &mut RuntimeInfoTable) {
     table.put("timerDequeueTps", format_args!("{}.0", wheel.dequeue_rate));
 }
 
-/// Requests of all kinds share one mailbox here, which is empty while the broker decides: nothing waits by kind.
+/// Reports Java's per-request-type thread pool queues as empty. This broker has no such queues: all requests share one
+/// mailbox, which is empty while the broker processes them.
 fn put_thread_pool_queues(turn: &Turn, table: &mut RuntimeInfoTable) {
     let (send, pull) = (turn.config.requests.send_queue, turn.config.requests.pull_queue);
     let shared = turn.config.limits.inflight_requests;
@@ -115,29 +118,29 @@ fn put_thread_pool_queues(turn: &Turn, table: &mut RuntimeInfoTable) {
     table.put("EndTransactionThreadPoolQueueCapacity", shared);
 }
 
-/// Per second over 10 s, 60 s and 600 s, as readers split it.
+/// Formats the per-second rates over 10 s, 60 s and 600 s, separated by spaces as tools expect.
 fn format_rates([ten_seconds, minute, ten_minutes]: [f64; 3]) -> String {
     format!("{} {} {}", format_double(ten_seconds), format_double(minute), format_double(ten_minutes))
 }
 
-/// As Java writes a double of everyday size: always with a point.
+/// Formats a value of ordinary magnitude like a Java `double`, always with a decimal point.
 fn format_double(value: f64) -> String {
     format!("{value:?}")
 }
 
-#[expect(clippy::cast_precision_loss, reason = "an average for people")]
+#[expect(clippy::cast_precision_loss, reason = "the average is only displayed")]
 fn ratio(sum: u64, count: u64) -> f64 {
     sum as f64 / count.max(1) as f64
 }
 
-/// `StoreStatsService.getFormatRuntime`.
+/// Formats an uptime like Java's `StoreStatsService.getFormatRuntime`.
 fn format_runtime(millis: i64) -> String {
     let seconds = millis.max(0) / 1_000;
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
     format!("[ {days} days, {hours} hours, {minutes} minutes, {} seconds ]", seconds % 60)
 }
 
-/// `StoreStatsService.putMessageDistributeTimeToString`.
+/// Formats the put latency histogram like Java's `StoreStatsService.putMessageDistributeTimeToString`.
 fn format_distribution(latency: &PutLatency) -> String {
     const NAMES: [&str; PUT_MILLIS_BOUNDS.len() + 1] = [
         "[<=0ms]",
@@ -158,8 +161,8 @@ fn format_distribution(latency: &PutLatency) -> String {
     parts.collect()
 }
 
-/// `MixAll.humanReadableByteCount` with units of 1024.
-#[expect(clippy::cast_precision_loss, reason = "a size for people")]
+/// Formats a size like Java's `MixAll.humanReadableByteCount`, in powers of 1024.
+#[expect(clippy::cast_precision_loss, reason = "the size is only displayed")]
 fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {

@@ -1,6 +1,7 @@
-//! Figures about topics, groups and clients: 202, 203, 204, 208, 303, 315, 317, 321, 328 (Java: `AdminBrokerProcessor`).
+//! Statistics requests about topics, groups and clients (Java: `AdminBrokerProcessor`).
 //!
-//! What is in memory is filled in by the core. Store times of messages are read from the log afterwards, by [`StatsQuery`].
+//! The core fills in the values that it has in memory. [`StatsQuery`] then reads the store times of messages from the
+//! commit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,33 +32,33 @@ use super::consume_queue::ConsumeQueueQuery;
 use super::query_message::Query;
 use crate::broker::engine::request::ok_json;
 
-/// A body that lacks the store times of messages.
+/// A response body that still has to be completed with data from the store, usually the store times of messages.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StatsQuery {
-    /// GET_TOPIC_STATS_INFO: the time of each queue's last message.
+    /// GET_TOPIC_STATS_INFO, which needs the store time of each queue's last message.
     Topic(TopicStatsTable),
-    /// GET_CONSUME_STATS: the time of the message consumed last in each queue.
+    /// GET_CONSUME_STATS, which needs the store time of the last consumed message in each queue.
     Group(ConsumeStats),
-    /// GET_BROKER_CONSUME_STATS: the same for every group.
+    /// GET_BROKER_CONSUME_STATS, which needs the store time of the last consumed message for every group and queue.
     Groups(ConsumeStatsList),
     /// QUERY_CONSUME_TIME_SPAN.
     TimeSpan {
-        /// When it was asked.
+        /// The time of the request.
         now: Millis,
-        /// Each queue with its range and the offset of the group, -1 for none.
+        /// Each queue with its offset range and the group's consumer offset (-1 if it has none).
         queues: Vec<(MessageQueue, TopicOffset, QueueOffset)>,
     },
     /// QUERY_CONSUME_QUEUE.
     ConsumeQueue(ConsumeQueueQuery),
-    /// GET_BROKER_RUNTIME_INFO: the time of the oldest message.
+    /// GET_BROKER_RUNTIME_INFO, which needs the store time of the oldest message.
     Runtime(KvTable),
 }
 
 impl StatsQuery {
-    /// Reads the times and answers.
+    /// Reads the missing data from the store and builds the response.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] when the page cache does not hold what is needed and `patience` forbids to wait.
+    /// [`ReadError::WouldBlock`] if `read_mode` is `CacheOnly` and the data is not in the page cache.
     pub fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         match self {
             StatsQuery::Topic(body) => {
@@ -98,7 +99,8 @@ impl StatsQuery {
     }
 }
 
-/// The time of the message consumed last in each queue; 0 when none was or it is gone.
+/// Fills in the store time of the last consumed message in each queue, or 0 if none was consumed or it has been
+/// deleted.
 fn fill_last_timestamps(view: &View, stats: &mut ConsumeStats, read_mode: ReadMode) -> Result<(), ReadError> {
     for (queue, offset) in &mut stats.offset_table {
         let time = store_time_at(view, queue, offset.consumer_offset - 1, read_mode)?;
@@ -144,7 +146,7 @@ fn time_span(
     Ok(span)
 }
 
-/// GET_TOPIC_STATS_INFO.
+/// Handles GET_TOPIC_STATS_INFO.
 pub(crate) fn topic_stats(
     catalogue: &Catalogue,
     stats: &Stats,
@@ -163,7 +165,8 @@ pub(crate) fn topic_stats(
     Ok(Query::Stats(StatsQuery::Topic(body)))
 }
 
-/// GET_CONSUME_STATS: the topics asked for, or all that the group has consumed of and, if it is online, subscribes to.
+/// Handles GET_CONSUME_STATS. Reports the requested topics or, by default, all topics for which the group has offsets.
+/// Without an explicit topic list, an online group is reported only for topics that it subscribes to.
 pub(crate) fn consume_stats(
     catalogue: &Catalogue,
     clients: &Clients,
@@ -204,7 +207,7 @@ fn topics_to_report(
         .collect()
 }
 
-/// GET_BROKER_CONSUME_STATS: progress of every group, of all topics or only of ordered ones.
+/// Handles GET_BROKER_CONSUME_STATS: reports every group's progress on all topics, or only on ordered topics.
 pub(crate) fn broker_consume_stats(
     catalogue: &Catalogue,
     clients: &Clients,
@@ -258,7 +261,7 @@ fn add_progress(
     progress.consume_tps += tps_per_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"));
 }
 
-/// QUERY_CONSUME_TIME_SPAN.
+/// Handles QUERY_CONSUME_TIME_SPAN.
 pub(crate) fn consume_time_span(
     catalogue: &Catalogue,
     consumption: &Consumption,
@@ -275,7 +278,7 @@ pub(crate) fn consume_time_span(
     Ok(Query::Stats(StatsQuery::TimeSpan { now: turn.time.wall, queues: queues.collect() }))
 }
 
-/// VIEW_BROKER_STATS_DATA: one counter with its three windows.
+/// Handles VIEW_BROKER_STATS_DATA: returns one counter's values for the last minute, hour and day.
 pub(crate) fn broker_stats(stats: &Stats, command: &Command) -> Result<Command, Error> {
     let header = BrokerStatsRequest::decode(&command.ext)?;
     let (series, key) = (header.stats_name, header.stats_key);
@@ -284,7 +287,7 @@ pub(crate) fn broker_stats(stats: &Stats, command: &Command) -> Result<Command, 
     Ok(ok_json(&found.read()))
 }
 
-/// GET_CONSUMER_CONNECTION_LIST.
+/// Handles GET_CONSUMER_CONNECTION_LIST.
 pub(crate) fn consumer_connection(clients: &Clients, command: &Command) -> Result<Command, Error> {
     let name = ConsumerGroupRequest::decode(&command.ext)?.consumer_group;
     let group = clients
@@ -300,7 +303,7 @@ pub(crate) fn consumer_connection(clients: &Clients, command: &Command) -> Resul
     }))
 }
 
-/// GET_PRODUCER_CONNECTION_LIST.
+/// Handles GET_PRODUCER_CONNECTION_LIST.
 pub(crate) fn producer_connection(clients: &Clients, command: &Command) -> Result<Command, Error> {
     let name = ProducerGroupRequest::decode(&command.ext)?.producer_group;
     let members = clients.producers.members(name);
@@ -308,7 +311,7 @@ pub(crate) fn producer_connection(clients: &Clients, command: &Command) -> Resul
     Ok(ok_json(&ProducerConnection { connection_set: connections(members) }))
 }
 
-/// GET_ALL_PRODUCER_INFO.
+/// Handles GET_ALL_PRODUCER_INFO.
 pub(crate) fn producer_table(clients: &Clients) -> Command {
     let info = |member: &Member| ProducerInfo {
         client_id: member.client_id.to_string(),
@@ -322,7 +325,7 @@ pub(crate) fn producer_table(clients: &Clients) -> Command {
     ok_json(&ProducerTable { data: data.collect() })
 }
 
-/// A queue of this broker as bodies name it.
+/// Returns the `MessageQueue` that identifies a queue of this broker in response bodies.
 pub(crate) fn queue(turn: &Turn, topic: &str, queue: i32) -> MessageQueue {
     MessageQueue { broker_name: turn.identity.name.clone(), queue_id: queue, topic: topic.to_owned() }
 }

@@ -1,14 +1,14 @@
-//! What an administrator asks of a group's members: 222 moves a group, 223 asks all, 307 and 309 go on to one client (Java:
-//! `AdminBrokerProcessor`, `Broker2Client`).
+//! Administrative requests that involve a group's consumers (Java: `AdminBrokerProcessor`, `Broker2Client`).
 //!
 //! ```text
-//! 307 -> client -> its answer          309 -> record read -> client -> its answer
-//! 223 -> 221 to each client -> their answers as one
-//! 222 -> offsets of the time found -> offsets moved -> waiting pulls of the group answered with the new offset
+//! running info (307)      forward to one client -> relay its response
+//! consume directly (309)  read the message -> forward to one client -> relay its response
+//! consumer status (223)   send request 221 to each client -> merge their responses
+//! reset offset (222)      find the offsets for the time -> reset them -> send the new offsets to held pulls
 //! ```
 //!
-//! 222 works as Java's default does (`useServerSideResetOffset`): the broker moves the group itself, also one that is offline,
-//! `isForce` has no part in it, and a client learns the new offset with its next pull.
+//! An offset reset works like Java's default (`useServerSideResetOffset`). The broker changes the offsets itself, even
+//! if the group is offline, and ignores `isForce`. A client receives the new offset with its next pull.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,8 @@ use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::requests::Outcome;
 
 impl Core {
-    /// INVOKE_BROKER_TO_RESET_OFFSET: to an offset of one queue, or to a time.
+    /// Handles INVOKE_BROKER_TO_RESET_OFFSET, which resets a group to an explicit offset in one queue or to a
+    /// timestamp.
     pub(crate) fn reset_offset(
         &mut self,
         now: Millis,
@@ -55,7 +56,8 @@ impl Core {
         let header = ResetOffsetRequest::decode(&command.ext)?;
         let (topic, config) = self.metadata.topic(header.topic)?;
         let (group, _) = self.metadata.group(header.group)?;
-        // POP is loaded once everything that earlier leaders have acknowledged is in the queues. Until then a skip would miss those messages.
+        // The POP state is loaded once all messages acknowledged by earlier leaders are in the consume queues. Before
+        // that, a reset to the end of a queue would fail to skip those messages.
         if self.ha.may_lag(&self.turn) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }
@@ -90,7 +92,7 @@ impl Core {
         Ok(Outcome::Deferred)
     }
 
-    /// The offsets of an INVOKE_BROKER_TO_RESET_OFFSET were found.
+    /// Continues INVOKE_BROKER_TO_RESET_OFFSET once the store has looked up the target offsets.
     pub(in crate::broker) fn on_reset_offsets_found(
         &mut self,
         now: Millis,
@@ -98,7 +100,8 @@ impl Core {
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
         actions: &mut Vec<Action>,
     ) {
-        // An offset of a topic that was deleted during the search would skip messages of the next topic with that name.
+        // The topic may have been deleted during the search. Its offsets would then skip messages of a new topic with
+        // the same name.
         let is_current =
             |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&search.topic, *queue).max;
         let checked = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
@@ -118,7 +121,8 @@ impl Core {
         }
     }
 
-    /// Moves the group and answers when its offsets are on disk; its waiting pulls learn at once.
+    /// Resets the group's offsets and responds once they are persisted. The group's held pulls receive the new offsets
+    /// immediately.
     fn apply_offset_reset(
         &mut self,
         now: Millis,
@@ -128,7 +132,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let OffsetSearch { to, group, topic, .. } = search;
-        tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "group moved by an administrator");
+        tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
         let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
         RetryTopics::new(self).before_offset_reset(&pair, target, offsets);
         let mut table = BTreeMap::new();
@@ -149,7 +153,7 @@ impl Core {
     }
 }
 
-/// GET_CONSUMER_RUNNING_INFO.
+/// Handles GET_CONSUMER_RUNNING_INFO by forwarding it to the named client.
 pub(crate) fn forward_running_info(
     clients: &Clients,
     to: RequestId,
@@ -162,8 +166,9 @@ pub(crate) fn forward_running_info(
     Ok(Outcome::Deferred)
 }
 
-/// INVOKE_BROKER_TO_GET_CONSUMER_STATUS: every member of the group, or the one named, is asked for its progress. (Java asks
-/// one after the other, 5 s each, which is as long as its tools wait for the whole answer.)
+/// Handles INVOKE_BROKER_TO_GET_CONSUMER_STATUS by querying the progress of the named client, or of all members of the
+/// group concurrently. Java queries them sequentially with a 5 s timeout each, although its tools wait only 5 s in
+/// total.
 pub(crate) fn consumer_status(
     clients: &Clients,
     to: RequestId,
@@ -196,7 +201,7 @@ pub(crate) fn consumer_status(
     Ok(Outcome::Deferred)
 }
 
-/// CONSUME_MESSAGE_DIRECTLY: the message is read, then one client consumes it.
+/// Handles CONSUME_MESSAGE_DIRECTLY: reads the message and sends it to one client for consumption.
 pub(crate) fn consume_directly(
     catalogue: &Catalogue,
     clients: &Clients,
@@ -209,7 +214,7 @@ pub(crate) fn consume_directly(
     let client = member(clients, header.consumer_group, header.client_id.unwrap_or_default())?;
     let id = header.msg_id.unwrap_or_default();
     let (_, physical_offset) = message_id::decode(id).ok_or_else(|| Error::Failed {
-        reason: format!("msgId {id:?} is no offset message id: 32 or 56 hexadecimal digits"),
+        reason: format!("msgId {id:?} is not an offset message id, which has 32 or 56 hexadecimal digits"),
     })?;
     let mut request = forwarded_request(command);
     request.ext.set("brokerName", &turn.identity.name);
@@ -224,7 +229,7 @@ pub(crate) fn consume_directly(
     Ok(Outcome::Deferred)
 }
 
-/// The message of a CONSUME_MESSAGE_DIRECTLY was read, or is not there.
+/// Continues CONSUME_MESSAGE_DIRECTLY after the read: forwards the message to the client, or fails if it was not found.
 pub(in crate::broker) fn on_consume_directly_record(
     to: RequestId,
     client: ConnectionId,
@@ -248,7 +253,8 @@ fn member(clients: &Clients, group: &str, client_id: &str) -> Result<ConnectionI
     found.ok_or_else(|| Error::Failed { reason: format!("The Consumer <{group}> <{client_id}> not online") })
 }
 
-/// The answer to 223: what each client says of its progress; one that gave no answer that can be read is left out, as in Java.
+/// Merges the clients' progress reports into the response to INVOKE_BROKER_TO_GET_CONSUMER_STATUS. As in Java, a client
+/// without a valid response is omitted.
 pub(in crate::broker) fn merge_consumer_status(responses: Vec<(Arc<str>, Command)>) -> Command {
     let successful = responses.into_iter().filter(|(_, response)| response.code == response::SUCCESS);
     let table = successful.filter_map(|(client, response)| {
@@ -258,7 +264,8 @@ pub(in crate::broker) fn merge_consumer_status(responses: Vec<(Arc<str>, Command
     ok_json(&ConsumerStatusBody { consumer_table: table.collect(), ..ConsumerStatusBody::default() })
 }
 
-/// The request as it goes on to a client: its code, header and version, under a number of the broker's own.
+/// Copies the code and header fields of a request for forwarding to a client. The broker assigns its own request id
+/// (`opaque`).
 fn forwarded_request(command: &Command) -> Command {
     Command { code: command.code, ext: command.ext.clone(), body: Body::Empty, ..Command::default() }
 }

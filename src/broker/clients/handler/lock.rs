@@ -1,5 +1,6 @@
-//! LOCK_BATCH_MQ (41) and UNLOCK_BATCH_MQ (42): queues of ordered consumers, on this broker alone or, with `lockInStrictMode`, on
-//! more than half of its group.
+//! LOCK_BATCH_MQ (41) and UNLOCK_BATCH_MQ (42), with which ordered consumers lock queues.
+//!
+//! A lock is granted by this broker alone or, with `lockInStrictMode`, by a majority of its broker group.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +19,10 @@ use crate::protocol::json;
 use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::requests::body::decode_body;
 
-/// Another member has this long for its vote, as in Java.
+/// How long to wait for another broker's vote. Java uses the same timeout.
 const VOTE_TIMEOUT_MILLIS: u64 = 1_000;
 
-/// Grants what is free; the answer lists the queues the client holds now.
+/// Handles LOCK_BATCH_MQ: locks the available queues and responds with the requested queues that the client now holds.
 pub(crate) fn lock_queues(
     clients: &mut Clients,
     leadership: &Leadership,
@@ -51,7 +52,7 @@ pub(crate) fn lock_queues(
     Ok(())
 }
 
-/// A member has voted, or has not.
+/// Records another broker's vote on a lock request. A failed call counts as granting no queues.
 pub(in crate::broker) fn on_vote_response(
     clients: &mut Clients,
     leadership: &Leadership,
@@ -83,7 +84,7 @@ fn finish_vote(
     }
 }
 
-/// Gives the client's own locks back.
+/// Handles UNLOCK_BATCH_MQ: releases the requested locks that the client holds.
 pub(crate) fn unlock_queues(
     clients: &mut Clients,
     leadership: &Leadership,
@@ -116,7 +117,7 @@ fn unlock_everywhere(
     );
 }
 
-/// The client's request as one broker of the group passes it on to another.
+/// Builds the copy of a client's lock or unlock request that is forwarded to the other brokers of the group.
 fn peer_request(code: i32, lock_request: &LockRequest) -> Command {
     let lock_request = LockRequest { only_this_broker: true, ..lock_request.clone() };
     Command { code, body: json::to_java(&lock_request).into(), ..Command::default() }

@@ -1,4 +1,5 @@
-//! Clients that come, stay and go: 34, 35, 38, 46, and 40 which tells consumers that their group changed.
+//! Client management requests: heartbeats, unregistration, filter validation and consumer lists. This module also
+//! notifies consumers when their group changes.
 //!
 //! Java: `ClientManageProcessor`, `ConsumerManageProcessor`, `DefaultConsumerIdsChangeListener`.
 
@@ -24,7 +25,7 @@ use crate::protocol::topic_name;
 use crate::broker::engine::request::{Client, ok, ok_json};
 use crate::broker::requests::body::decode_body;
 
-/// HEART_BEAT, versions 1 and 2.
+/// Handles HEART_BEAT, versions 1 and 2.
 pub(crate) fn heartbeat(
     catalogue: &mut Catalogue,
     clients: &mut Clients,
@@ -53,7 +54,8 @@ pub(crate) fn heartbeat(
     Ok(response)
 }
 
-/// One consumer group of a heartbeat; `true` when its subscriptions are not those of the last fingerprint.
+/// Registers the client in one consumer group of its heartbeat. Returns whether the heartbeat's fingerprint differs
+/// from the group's previous one, which means that the subscriptions have changed.
 fn register_consumer(
     catalogue: &mut Catalogue,
     clients: &mut Clients,
@@ -85,7 +87,7 @@ fn register_consumer(
     outdated
 }
 
-/// UNREGISTER_CLIENT: a client says goodbye.
+/// Handles UNREGISTER_CLIENT: removes the client from the named producer and consumer groups.
 pub(crate) fn unregister_client(
     catalogue: &Catalogue,
     clients: &mut Clients,
@@ -105,7 +107,7 @@ pub(crate) fn unregister_client(
     Ok(ok())
 }
 
-/// CHECK_CLIENT_CONFIG: whether the broker can filter as the client wants.
+/// Handles CHECK_CLIENT_CONFIG: checks that the broker supports the client's filter expression.
 pub(crate) fn check_client_config(
     consumption: &mut Consumption,
     turn: &Turn,
@@ -120,7 +122,7 @@ pub(crate) fn check_client_config(
     Ok(ok())
 }
 
-/// GET_CONSUMER_LIST_BY_GROUP: the members that share the queues of a group.
+/// Handles GET_CONSUMER_LIST_BY_GROUP: returns the client ids among which the group's queues are rebalanced.
 pub(crate) fn consumer_list(clients: &Clients, command: &Command) -> Result<Command, Error> {
     let header = ConsumerGroupRequest::decode(&command.ext)?;
     let group = clients
@@ -131,7 +133,8 @@ pub(crate) fn consumer_list(clients: &Clients, command: &Command) -> Result<Comm
     Ok(ok_json(&ConsumerIdList { consumer_id_list }))
 }
 
-/// Tells members that their group changed (40), unless it is switched off for the broker or the group.
+/// Sends NOTIFY_CONSUMER_IDS_CHANGED to the members of changed groups, unless it is disabled for the broker or the
+/// group.
 pub(in crate::broker) fn notify_consumer_ids_changed(
     catalogue: &Catalogue,
     turn: &Turn,

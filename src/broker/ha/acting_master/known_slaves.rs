@@ -1,7 +1,9 @@
-//! Which slaves a master has (`<storePathRootDir>/slaves`): it asks them first when its last life did not end in order.
+//! The list of a master's slaves, saved in `<storePathRootDir>/slaves`. After an unclean shutdown, the master queries
+//! these slaves before it goes online.
 //!
-//! One id a line; a line `*` in front says that this copy of the log does not count, and that it has not all of one that does yet; `*1`, that
-//! it has begun to copy broker 1.
+//! The file has one broker id per line. A leading line `*` means that a resync is pending: the master has discarded its
+//! log and does not have the whole log of a slave yet. A line such as `*1` means that it has begun to replicate from
+//! broker 1.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -9,22 +11,22 @@ use std::fmt::Write as _;
 use crate::protocol::ids::{BrokerId, Moment};
 use crate::quorum::save_tracker::SaveTracker;
 
-/// The line for a copy that does not count.
+/// The line that marks a pending resync.
 const RESYNC_MARKER: &str = "*";
 
-/// What the file says.
+/// The content of the `slaves` file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlavesFile {
-    /// Those that have followed.
+    /// The slaves that have replicated from this master.
     pub ids: BTreeSet<BrokerId>,
-    /// The log is to be that of one of them.
+    /// Whether the master must replicate the whole log of one slave before it leads.
     pub needs_resync: bool,
-    /// The one, when the log has something of it.
+    /// The slave that the master resyncs from, once part of that slave's log has arrived.
     pub source: Option<BrokerId>,
 }
 
 impl SlavesFile {
-    /// From the file; what is no id is left out, because nothing is lost by waiting for nobody.
+    /// Parses the file. Invalid lines are ignored: they name no slave that the master could wait for.
     #[must_use]
     pub fn from_file(content: &[u8]) -> SlavesFile {
         let text = String::from_utf8_lossy(content);
@@ -34,7 +36,7 @@ impl SlavesFile {
         SlavesFile { ids, needs_resync, source: source.filter(|_| needs_resync) }
     }
 
-    /// The file.
+    /// Returns the text of the file.
     #[must_use]
     pub fn to_file(&self) -> String {
         let mut text = if self.needs_resync { format!("{RESYNC_MARKER}\n") } else { String::new() };
@@ -49,7 +51,7 @@ impl SlavesFile {
     }
 }
 
-/// The slaves of a master, and whether the file has them.
+/// The slaves of a master, and the state of saving them to the `slaves` file.
 #[derive(Debug, Default)]
 pub(crate) struct KnownSlaves {
     current: SlavesFile,
@@ -61,32 +63,34 @@ impl KnownSlaves {
         KnownSlaves { current: saved.clone(), file: SaveTracker::new(saved) }
     }
 
-    /// Those that have followed.
+    /// Returns the slaves that have replicated from this master.
     pub(in crate::broker) fn ids(&self) -> impl Iterator<Item = BrokerId> {
         self.current.ids.iter().copied()
     }
 
-    /// A slave follows.
+    /// Records a slave that has started to replicate.
     pub(in crate::broker) fn add(&mut self, slave: BrokerId) {
         self.current.ids.insert(slave);
     }
 
-    /// The master leads: those that did not come before have nothing any more that it could fetch.
+    /// Keeps only the slaves whose logs were compared, and ends a pending resync. Called when the master starts to
+    /// lead, after which it can fetch nothing from the other slaves.
     pub(in crate::broker) fn reset_to(&mut self, compared: &BTreeSet<BrokerId>) {
         self.current = SlavesFile { ids: compared.clone(), ..SlavesFile::default() };
     }
 
-    /// A master that gives way has something of this slave's log: it needs all of that, also when it is started again before it has.
+    /// Records that a resyncing master has received part of this slave's log. The master then needs the rest from the
+    /// same slave, even if it is restarted first.
     pub(crate) fn set_resync_source(&mut self, source: BrokerId) {
         self.current.source = Some(source);
     }
 
-    /// What to write now; one write at a time.
+    /// Returns the file content to write now, if it has changed. At most one write runs at a time.
     pub(in crate::broker) fn take_unsaved(&mut self, now: Moment) -> Option<String> {
         self.file.begin_write(now, &self.current).then(|| self.current.to_file())
     }
 
-    /// The write has ended.
+    /// Records the end of a write. A failed write is retried later.
     pub(in crate::broker) fn on_written(&mut self, now: Moment, ok: bool) {
         self.file.on_write_finished(now, ok);
     }

@@ -35,7 +35,8 @@ use super::member_group::{Members, Presence};
 use known_slaves::{KnownSlaves, SlavesFile};
 use pre_online::{AwaitedSlaves, PreOnline};
 
-/// Whether a broker of this configuration takes part only after it has joined (Java: `BrokerController` isolates it then).
+/// Returns whether a broker with this configuration goes through the pre-online phase before it serves clients (Java:
+/// `BrokerController` starts it as isolated).
 #[must_use]
 pub fn has_pre_online_phase(config: &crate::config::Broker) -> bool {
     config.dledger.is_none()
@@ -44,27 +45,28 @@ pub fn has_pre_online_phase(config: &crate::config::Broker) -> bool {
         && config.replication.total > 1
 }
 
-/// What a broker knows of its group and of its own part.
+/// A broker's view of its master-slave group and of its own role in it.
 #[derive(Debug, Default)]
 pub struct GroupState {
     pre_online: Option<PreOnline>,
-    /// When joining goes on by itself.
+    /// When the pre-online phase takes its next step if no event arrives first.
     next_step_at: Option<Moment>,
-    /// Where the member takes requests that was asked last.
+    /// The request address of the member that was queried last.
     queried_address: String,
     members: Option<Members>,
-    /// A master that joins has begun its epoch.
+    /// Whether this master has started its own epoch in the pre-online phase.
     has_epoch: bool,
     acting: bool,
-    /// Its master is taking over.
+    /// Set while this slave has stepped down so that its master can take over.
     stepped_down: Option<SteppedDown>,
     pub(super) presence: Option<Presence>,
-    /// The slaves of a master.
+    /// The slaves of this broker, if it is a master.
     pub(crate) slaves: KnownSlaves,
 }
 
 impl GroupState {
-    /// Of a broker that has just started; a master with the slaves that it had, and those it waits for.
+    /// Creates the state of a starting broker. For a master, `known` lists the slaves that it had, and `awaited` those
+    /// that it must wait for.
     pub(crate) fn new(
         config: &crate::config::Broker,
         (known, awaited): (&SlavesFile, Option<&SlavesFile>),
@@ -78,7 +80,7 @@ impl GroupState {
         GroupState { pre_online, slaves: KnownSlaves::new(known.clone()), ..GroupState::default() }
     }
 
-    /// Whether it takes part only after what [`pre_online`] does.
+    /// Returns whether the broker is still in the pre-online phase.
     pub(crate) fn is_pre_online(&self) -> bool {
         self.pre_online.is_some()
     }
@@ -89,23 +91,23 @@ impl GroupState {
         (self.presence.as_ref() != Some(&presence)).then(|| self.presence.insert(presence).clone())
     }
 
-    /// Whether it acts for its master.
+    /// Returns whether this slave is the acting master.
     pub(crate) fn is_acting(&self) -> bool {
         self.acting
     }
 
-    /// Living members, this one counted; `None` as long as no NameServer has named them.
+    /// Returns the number of live members, including this broker, or `None` until a NameServer has reported them.
     fn alive_members(&self, own_id: BrokerId) -> Option<usize> {
         self.members.as_ref().map(|Members(members)| members.len() + usize::from(!members.contains_key(&own_id)))
     }
 
-    /// Whether the NameServers know a master.
+    /// Returns whether the NameServers report a master for this group.
     fn has_master(&self) -> bool {
         self.members.as_ref().is_some_and(|Members(members)| members.contains_key(&BrokerId::MASTER))
     }
 }
 
-/// Since when a slave stands back, and until when at most.
+/// The period for which a slave has stepped down: when it began, and when it ends at the latest.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SteppedDown {
     since: Moment,

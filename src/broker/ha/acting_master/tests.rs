@@ -1,4 +1,4 @@
-//! A broker in its group, as a story of events and what it wants done.
+//! Tests of a broker in a master-slave group. Each test feeds events to the broker and checks the resulting actions.
 
 use std::sync::Arc;
 
@@ -33,7 +33,8 @@ fn report_members(bench: &mut Bench, ids: &[i64]) {
     bench.event(Event::MembersUpdated(Members(members)));
 }
 
-/// What it wants of others, shortly; replies and files are left out.
+/// Drains the broker's outgoing actions as short descriptions. Pre-online status updates, epoch saves and registrations
+/// are omitted.
 fn take_actions(bench: &mut Bench) -> Vec<String> {
     let describe = |action: Action| match action {
         Action::SetPresence(Presence::Online) => Some("online".to_owned()),
@@ -52,7 +53,7 @@ fn take_actions(bench: &mut Bench) -> Vec<String> {
     bench.outside.drain(..).filter_map(describe).collect()
 }
 
-/// The message as the master has put it into the queue of delay level 1.
+/// Replicates a message that the master stored in the queue of delay level 1.
 fn replicate_delayed(bench: &mut Bench, name: &str) {
     let properties = format!("DELAY\u{1}1\u{2}KEYS\u{1}{name}\u{2}REAL_TOPIC\u{1}t\u{2}REAL_QID\u{1}3\u{2}");
     let message = message(bench, "SCHEDULE_TOPIC_XXXX", properties);
@@ -75,7 +76,7 @@ fn message(bench: &Bench, topic: &str, properties: String) -> NewMessage {
     }
 }
 
-/// A slave follows this master.
+/// Opens a replication link from a slave to this master.
 fn connect_slave(bench: &mut Bench, slave: i64) {
     let info = Session {
         replica: Replica::Broker(BrokerId(slave)),
@@ -89,12 +90,13 @@ fn connect_slave(bench: &mut Bench, slave: i64) {
     bench.event(Event::Replication(LinkEvent::Opened { session, info, traffic: Arc::default() }));
 }
 
-/// The oldest escape that waits, or call, ends.
+/// Completes the escape identified by `then` with the given result.
 fn finish_escape(bench: &mut Bench, then: AfterEscape, result: Result<(), &str>) {
     bench.event(Event::Escaped { then, result: result.map_err(str::to_owned) });
 }
 
-/// The codes that a broker refuses for this reason, whatever else is wrong with the request.
+/// Returns the request codes that a broker rejects with a remark containing `reason`, regardless of other errors in the
+/// request.
 fn rejected_codes(config: &str, reason: &str) -> Vec<i32> {
     let mut bench = Bench::with(config);
     let mut is_rejected = |code: &i32| {
@@ -159,7 +161,7 @@ fn an_acting_master_escapes_due_messages() {
     replicate_delayed(&mut bench, "one");
     replicate_delayed(&mut bench, "two");
     bench.pass(2_000);
-    // The master was there when it joined, so it asked where its log is.
+    // The master was alive when the slave started, so the slave requested its HA address.
     assert_eq!(take_actions(&mut bench), ["906 of 10.0.0.0:10911"]);
     bench.event(Event::CallCompleted {
         then: AfterCall::PreOnline { request: PreOnlineQuery::Exchange },
@@ -179,7 +181,7 @@ fn an_acting_master_escapes_due_messages() {
     finish_escape(&mut bench, after_delayed(1), Ok(()));
     assert_eq!(bench.machine.core.schedule.delays.progress().next(), Some((1, QueueOffset(2))));
 
-    // The master is back: what comes due now is its business, before the NameServers name it and after.
+    // The master is back. It delivers whatever comes due from now on, both before and after the NameServers report it.
     assert_eq!(bench.ask(own::STEP_DOWN, &[], "").code, 0);
     super::tests::replicate_delayed(&mut bench, "three");
     bench.pass(2_000);
@@ -198,7 +200,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     replicate_delayed(&mut bench, "one");
     replicate_delayed(&mut bench, "two");
     bench.pass(3_000);
-    assert_eq!(take_actions(&mut bench), [""; 0], "a joining master delivers nothing");
+    assert_eq!(take_actions(&mut bench), [""; 0], "a pre-online master delivers nothing");
     let rejected_codes = [SEND_MESSAGE_V2, PULL_MESSAGE, GET_ALL_CONSUMER_OFFSET, LOCK_BATCH_MQ]
         .map(|code| bench.ask(code, &[], "").code);
     assert_eq!(rejected_codes, [14; 4]);
@@ -209,7 +211,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
         let response = Command { body: body.to_owned().into_bytes().into(), ..Command::default() };
         bench.event(Event::CallCompleted { then: AfterCall::PreOnline { request: query }, response: Ok(response) });
     };
-    // A Java slave has nothing to say of its log.
+    // A Java slave reports nothing about its log.
     respond(&mut bench, PreOnlineQuery::Log, "");
     assert_eq!(take_actions(&mut bench), ["follow None None", "906 of 10.0.0.1:10911"]);
     respond(&mut bench, PreOnlineQuery::Exchange, "");
@@ -227,7 +229,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     assert_eq!(take_actions(&mut bench), ["990103 of 10.0.0.1:10911"]);
     let unknown = Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
     bench.event(Event::CallCompleted {
-        then: AfterCall::PreOnline { request: PreOnlineQuery::StepBack },
+        then: AfterCall::PreOnline { request: PreOnlineQuery::StepDown },
         response: Ok(unknown),
     });
     assert_eq!(take_actions(&mut bench), ["45 of 10.0.0.1:10911"]);
@@ -239,7 +241,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
         bench.machine.core.consumption.offsets.get(topic, "g", QueueId(queue)).map(|offset| offset.0)
     };
     assert_eq!([offset(&bench, "t", 0), offset(&bench, "t", 1), offset(&bench, "gone", 0)], [Some(6), Some(7), None]);
-    // The first message was delivered by the slave, the second is now.
+    // The slave had delivered the first message, so the master delivers only the second.
     bench.pass(1);
     assert_eq!(bench.machine.core.turn.view.queue_range("t", QueueId(3)).max, QueueOffset(1));
     assert_eq!(
@@ -296,7 +298,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     let leads = ["follow None None", "906 of 10.0.0.1:10911"];
     let bench = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &leads);
     assert!(bench.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
-    // Another history: nothing can be fetched without giving something up.
+    // The slave's log has diverged, so the master cannot fetch it without truncating its own.
     check(r#"{"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#, &leads);
     let fetch = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
     let mut bench = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &fetch);
@@ -308,7 +310,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     bench.copied(replicated);
     assert_eq!(take_actions(&mut bench), leads);
     assert!(bench.machine.core.ha.accepts_followers(&bench.machine.core.turn));
-    // A greeting that was under way for long.
+    // The epochs from a delayed handshake must not replace the master's new epoch.
     let late = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
     bench.event(Event::Replication(LinkEvent::AdoptEpochs { epochs: late, term: None }));
     assert!(bench.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
@@ -353,7 +355,7 @@ fn messages_sent_back_to_a_slave_escape_to_another_master() {
     let escape = take_actions(&mut bench).pop().unwrap();
     assert!(escape.starts_with("escape %DLQ%g 0 of 1 x1 KEYS k "), "{escape}");
     assert_eq!(bench.answer(id), None);
-    assert!(bench.machine.core.metadata.topics.get("%RETRY%g").is_none(), "a slave makes no topic");
+    assert!(bench.machine.core.metadata.topics.get("%RETRY%g").is_none(), "a slave creates no topic");
 }
 
 #[test]
@@ -418,12 +420,13 @@ fn a_master_is_not_ready_while_another_replica_may_have_more_log() {
             );
         }
     };
-    // Nobody else is there, and whoever comes later began later.
+    // The master is alone at first. A slave that appears later also started later, so it cannot have an older log.
     check(&[(Members(&[0]), false), (Members(&[0, 1]), false), (Handshake(1, 0), false), (Follows(1), false)]);
-    // They come with nothing, or are gone.
+    // The reported slaves connect with empty logs, or are no longer reported.
     check(&[(Members(&[0, 1, 2]), true), (Handshake(1, 0), true), (Follows(2), false), (Members(&[0, 3]), false)]);
     check(&[(Members(&[0, 1]), true), (Members(&[0]), false)]);
-    // One has more, or comes again and again; another one's link says nothing of that.
+    // A slave has a longer log, or repeats its handshake without replicating. Another slave's link does not resolve
+    // that.
     let more = || (Handshake(1, 500), true);
     check(&[(Members(&[0, 1]), true), more(), more(), more(), (Follows(2), true), (Follows(1), false)]);
     check(&[(Members(&[0, 1]), true), more(), (Members(&[0, 1]), true), (Follows(1), false)]);

@@ -1,4 +1,5 @@
-//! What the core does for its [`Replica`]: the broker's facts go in, effects become the broker's actions.
+//! Connects a [`Replica`] to the broker: passes the broker's state to the replica, and turns the replica's effects into
+//! broker actions.
 
 use smallvec::SmallVec;
 
@@ -21,11 +22,12 @@ use crate::protocol::ids::{Now, PhysicalOffset};
 use crate::protocol::raft::Term;
 use crate::replication::progress;
 
-/// How long a Controller or another replica may take to answer. Everything may be asked twice.
+/// The timeout of a request to a Controller or another replica. All of these requests are safe to repeat.
 const CALL_TIMEOUT_MILLIS: u64 = 1_000;
 
 impl Core {
-    /// The broker is to stop. A master under a Controller hands over first, and serves meanwhile: its slaves fetch its tables.
+    /// Begins a graceful shutdown in Controller mode. A master first hands over its role, and keeps serving requests
+    /// meanwhile so that its slaves can fetch its metadata.
     pub fn hand_over(&mut self, now: Now) {
         self.set_time(now);
         if let Some(replica) = &mut self.ha.replica {
@@ -33,7 +35,7 @@ impl Core {
         }
     }
 
-    /// Has the replica decide something, and does what follows from that.
+    /// Runs `decide` on the replica and applies the resulting effects.
     fn with_replica(&mut self, actions: &mut Vec<Action>, decide: impl FnOnce(&mut Replica, &mut Vec<Effect>)) {
         let Some(replica) = &mut self.ha.replica else { return };
         let mut effects = Vec::new();
@@ -58,7 +60,7 @@ impl Core {
                     content,
                 });
             }
-            // A slave that confirms this version has fetched all tables since.
+            // A slave that confirms the new version has fetched every metadata table since the handover began.
             Effect::FinalMetadataSync => self.metadata.topics.bump_version(now),
             Effect::FlushLog => actions.push(Action::FlushLog),
             Effect::Follow => {
@@ -79,17 +81,18 @@ impl Core {
             Effect::StepDown { term, has_led } => {
                 self.metadata.topics.become_slave();
                 self.ha.links.disconnected.clear();
-                // Their topics may be unknown to the next master.
+                // Fail the requests that wait for metadata to reach the slaves, because the next master may not know
+                // their topics.
                 let refusal = self.ha.not_leader_error(&self.turn);
                 for (to, ..) in self.responses.slave_sync.abandon() {
                     actions.push(Action::Reply { to, response: refusal.to_response() });
                 }
-                self.step_down(now, (term, has_led), actions);
+                self.step_down_as_leader(now, (term, has_led), actions);
             }
         }
     }
 
-    /// What time, the log and the links have brought.
+    /// Updates the replica with the current time, log offsets and replication links, and applies the result.
     pub(in crate::broker) fn tick_replica(&mut self, actions: &mut Vec<Action>) {
         let Some(replica) = self.ha.replica() else { return };
         let (term, previously_confirmed) = (replica.term(), replica.replication_state().confirmed);
@@ -122,14 +125,15 @@ impl Core {
                 actions.push(Action::Commit { end });
             }
             self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
-            // What parts keep in files of their own must survive both a power failure and an election.
+            // State that features save in their own files must survive both a power failure and an election, so the
+            // offset must be both flushed and confirmed.
             self.on_committed(end.min(ends.flushed), actions);
         }
         let presence = self.ha.presence();
         actions.extend(self.ha.group.update_presence(presence).map(Action::SetPresence));
     }
 
-    /// The links of this term whose slaves may be elected, oldest first.
+    /// Returns this term's replication links to slaves that can be elected, oldest first.
     fn slave_links(&self, term: Term) -> SmallVec<[SlaveLink; 4]> {
         let sessions = self.ha.log.progress.sessions().filter(|(_, session)| session.term == Some(term));
         let link = |(_, session): (_, &progress::Session)| {
@@ -161,24 +165,26 @@ impl Core {
         }
     }
 
-    /// The broker ends: its last heartbeat says so, and nobody waits for its lease.
+    /// Stops the replica. Its last heartbeat reports the shutdown, so the Controller need not wait for its lease to
+    /// expire.
     pub(in crate::broker) fn stop_replica(&mut self, actions: &mut Vec<Action>) {
         self.with_replica(actions, Replica::finish_shutdown);
         self.tick_replica(actions);
     }
 
-    /// The first record of the epoch is in the log, or a full disk has refused it: consumers need a master then, too.
+    /// Makes this replica the master once the epoch's first record is appended. This also runs if a full disk rejected
+    /// the record, because consumers still need a master.
     pub(in crate::broker) fn on_epoch_marker_appended(&mut self, term: Term, actions: &mut Vec<Action>) {
         if self.ha.replica.as_mut().is_some_and(|replica| replica.on_marker_appended(term)) {
             self.ha.links.divergence_reason = None;
             self.metadata.topics.become_master(self.turn.time.wall, term.0.into());
-            // Offsets travel beside the log, and may have come further.
+            // Consumer offsets are synced separately from the commit log, so they may be ahead of it.
             let (topics, view) = (&self.metadata.topics, &self.turn.view);
             let is_known = |topic: &str| topics.get(crate::protocol::lite::topic_of(topic)).is_some();
             self.consumption
                 .offsets
                 .clamp_to_max_offsets(|topic, queue| is_known(topic).then(|| view.next_queue_offset(topic, queue)));
-            // A master that restarts may be elected again, with the offsets of its file.
+            // Save the offsets now: a master that restarts may be re-elected, and then uses the offsets in its file.
             self.responses.files.save_offsets_now(self.turn.time.steady, &self.turn.config);
             self.become_master(self.turn.time.wall, term, actions);
         }
@@ -186,18 +192,18 @@ impl Core {
 }
 
 impl Leadership {
-    /// Its part under a Controller.
+    /// Returns the replica state, if the broker runs in Controller mode.
     #[must_use]
     pub fn replica(&self) -> Option<&Replica> {
         self.replica.as_deref()
     }
 
-    /// Whether it is under a Controller and may not write now.
+    /// Returns whether the broker runs in Controller mode and currently must not write.
     pub(in crate::broker) fn is_fenced(&self, turn: &Turn) -> bool {
         self.replica().is_some_and(|replica| !replica.may_write(turn.time.steady))
     }
 
-    /// Whether it is a master that makes way for another one.
+    /// Returns whether this broker is a master that is handing over its role.
     pub(in crate::broker) fn is_handing_over(&self) -> bool {
         self.replica().and_then(Replica::as_master).is_some_and(|master| master.has_notified_slaves)
     }
@@ -206,21 +212,22 @@ impl Leadership {
         Term(self.log.epoch_log.epochs().newest().map_or(0, |epoch| epoch.number))
     }
 
-    /// The log is this replica's own from `end` on: its epoch begins.
+    /// Starts this replica's epoch after its promotion. It writes the log from `end` on.
     pub(in crate::broker) fn open_epoch(&mut self, turn: &Turn, end: PhysicalOffset) {
         let Some(replica) = &mut self.replica else { return };
         replica.on_log_promoted(end);
         let (Term(number), epochs) = (replica.term(), &mut self.log.epoch_log);
         match epochs.epochs().newest() {
-            // From the start of an older log, or an empty slave would get nothing of it.
+            // A log without epochs gets one that covers it from its start. Otherwise an empty slave would not receive
+            // the existing messages.
             None => epochs.begin(Epoch { number, start: turn.view.log_range().0 }),
             Some(newest) if newest.number < number => epochs.begin(Epoch { number, start: end }),
-            // Java's Controller counts from 1, whatever the log has.
+            // The Java Controller numbers epochs from 1, regardless of the epochs that are already in the log.
             Some(_) => epochs.begin_next_epoch(end),
         }
     }
 
-    /// The master of this term says what consumers may see.
+    /// Applies the confirm offset sent by the master of `term`. Consumers may read the log up to this offset.
     pub(in crate::broker) fn on_master_confirm_offset(
         &mut self,
         term: Term,
@@ -233,7 +240,8 @@ impl Leadership {
         }
     }
 
-    /// NOTIFY_BROKER_ROLE_CHANGED (1008). As in Java, a broker without a Controller takes it without effect.
+    /// Handles NOTIFY_BROKER_ROLE_CHANGED (1008). As in Java, a broker that is not in Controller mode accepts and
+    /// ignores it.
     pub(in crate::broker) fn on_role_change_notification(&mut self) -> Command {
         if let Some(replica) = &mut self.replica {
             replica.heartbeat_now();
@@ -242,13 +250,14 @@ impl Leadership {
     }
 }
 
-/// The slaves that must have a new topic or group before anybody is told, under a Controller.
+/// Returns how many slaves must have a new topic or group before it is acknowledged in Controller mode, or `None` if
+/// this mode adds no requirement.
 pub(in crate::broker) fn slaves_required_for_metadata(turn: &Turn, is_message: bool) -> Option<usize> {
     let mode = turn.config.controller_mode.as_ref()?;
     (mode.all_ack || !is_message).then_some(ALL_IN_SYNC_STATE_SET)
 }
 
-/// What replicas of ours add to EXCHANGE_BROKER_HA_INFO (906).
+/// Handles the extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO (906).
 pub(in crate::broker) fn handle_replica_greeting(
     leadership: &mut Leadership,
     responses: &mut PendingResponses,

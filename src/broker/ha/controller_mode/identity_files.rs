@@ -1,4 +1,5 @@
-//! What a replica keeps on disk: its id in Java's two files (`BrokerMetadata`, `TempBrokerMetadata`), and that it is in doubt.
+//! The files of a replica: its id, in the same two files as in Java (`BrokerMetadata`, `TempBrokerMetadata`), and the
+//! marker for suspected log loss.
 
 use std::path::{Path, PathBuf};
 
@@ -7,19 +8,21 @@ use crate::config::{Broker, ControllerMode};
 use crate::env::Disk;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 
-/// One of these files.
+/// A file in which a replica saves its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaFile {
-    /// `brokerIdentity`: `cluster#name#id`.
+    /// `brokerIdentity`, which contains `cluster#name#id`.
     Identity,
-    /// `brokerIdentity-temp`, while it applies for an id: `cluster#name#id#check code`.
+    /// `brokerIdentity-temp`, which exists while the replica applies for an id and contains
+    /// `cluster#name#id#check code`.
     TempIdentity,
-    /// `inDoubt`, from a start that may have lost acknowledged bytes until it has them again.
+    /// `inDoubt`, which is created at startup if acknowledged messages may have been lost, and removed once the replica
+    /// has them again.
     LogLossMarker,
 }
 
 impl ReplicaFile {
-    /// Where it is.
+    /// Returns the path of the file.
     #[must_use]
     pub fn path(self, root: &Path, mode: &ControllerMode) -> PathBuf {
         let mut identity = mode.identity_file.clone();
@@ -32,7 +35,7 @@ impl ReplicaFile {
     }
 }
 
-/// An id, with the check code while it is only applied for.
+/// A replica's id. It has a check code until the Controller has granted the id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub(super) id: BrokerId,
@@ -49,18 +52,23 @@ impl Identity {
         let mut fields = text.trim().splitn(4, '#');
         let (cluster, name) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
         let id = fields.next().and_then(|id| id.parse().ok()).filter(|id| *id > 0);
-        let id = id.ok_or("it is not cluster#name#id; restore it, or remove it to join the group as a new replica")?;
+        let id = id.ok_or(
+            "the content is not cluster#name#id; restore the file, or remove it to join the group as a new replica",
+        )?;
         if cluster != broker.cluster || name != broker.name {
-            return Err(format!("it belongs to {name} of {cluster}; correct brokerName or storePathBrokerIdentity"));
+            return Err(format!(
+                "the file belongs to broker {name} of cluster {cluster}; correct brokerName or storePathBrokerIdentity"
+            ));
         }
         Ok(Identity { id: BrokerId(id), check_code: fields.next().map(str::to_owned) })
     }
 }
 
-/// The id that the files have, and whether the replica is in doubt; `may_lack` is what this start has found. Blocks.
+/// Returns the saved identity, if any, and whether log loss is suspected. `may_have_lost_log` is the finding of the
+/// current startup, which is saved in the marker file. Blocks on disk I/O.
 ///
 /// # Errors
-/// A file cannot be read or written, or is another broker's.
+/// Fails if a file cannot be read or written, or belongs to another broker.
 pub fn load_identity(
     disk: &dyn Disk,
     (config, mode): (&Broker, &ControllerMode),
@@ -71,7 +79,8 @@ pub fn load_identity(
             .map(|file| file.path(&config.store.root, mode));
     let io_error = |path: &Path, reason: String| StateFileError::Io { path: path.to_owned(), reason };
     if may_have_lost_log && disk.exists(&identity_path) {
-        tracing::warn!(broker = %config.identity, "may lack what it has acknowledged: it is compared with the others before it is elected");
+        tracing::warn!(broker = %config.identity, "this replica may have lost acknowledged messages; its log is compared with those of the other replicas \
+             before it can be elected");
         disk.replace(&log_loss_path, b"", None).map_err(|error| io_error(&log_loss_path, error.to_string()))?;
     }
     if let Some(dir) = identity_path.parent() {

@@ -1,31 +1,33 @@
-//! Until when a master is sure to be the only one.
+//! The master's lease: the time during which no other replica can be master.
 //!
-//! The Controller elects nobody else while its lease lasts. When that is not renewed, the master asks those who could be elected to promise that they will
-//! not lead for a moment, again and again: so a group outlives all its Controllers. Both are counted from when the question was sent.
+//! The Controller elects no other replica while the lease lasts. If the lease is not renewed, the master repeatedly
+//! asks every electable slave for a promise not to lead for a short time. The group therefore stays writable even if
+//! all Controllers are down. Leases and promises are both measured from when the request was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::ids::{BrokerId, Moment};
 
-/// For so long after a promise a replica does not lead, even if it is elected.
+/// How long a replica refrains from leading after it gives a promise, even if it is elected.
 pub(super) const PROMISE_MILLIS: i64 = 1_000;
 
-/// Promises are asked for from this long before the lease ends, and this often.
+/// How long before the lease expires the master starts to request promises. The next constant is the interval between
+/// requests.
 const PROMISE_REQUEST_LEAD_MILLIS: i64 = 500;
 const PROMISE_REQUEST_INTERVAL_MILLIS: i64 = 200;
 
-/// The part of a lease or promise that is relied on: the other clock may be faster.
+/// The share of a lease or promise that the master relies on, because the other side's clock may run faster.
 const SAFE_DURATION_PERCENT: i64 = 90;
 
-/// What a master was granted and promised.
+/// The lease that the Controller granted to a master, and the promises of its slaves.
 #[derive(Debug, Default)]
 pub(super) struct MasterLease {
     expires_at: Moment,
-    /// Anybody may be elected, so promises are worth nothing.
+    /// Whether `enableElectUncleanMaster` is set. Any replica can then be elected, so promises guarantee nothing.
     elects_unclean: bool,
     promises: BTreeMap<BrokerId, Moment>,
     last_request_at: Option<Moment>,
-    /// Slaves whose answer is under way.
+    /// The slaves with a promise request in flight.
     pending_requests: BTreeSet<BrokerId>,
 }
 
@@ -40,13 +42,13 @@ impl MasterLease {
         *until = safe_expiry(sent_at, PROMISE_MILLIS).max(*until);
     }
 
-    /// Whether none of those who could be elected leads now.
+    /// Returns whether it is certain that none of the `electable` slaves leads at the time `now`.
     pub fn is_valid(&self, now: Moment, mut electable: impl Iterator<Item = BrokerId>) -> bool {
         let has_promised = |slave| self.promises.get(&slave).is_some_and(|until| now < *until);
         now < self.expires_at || !self.elects_unclean && electable.all(has_promised)
     }
 
-    /// Whether every promise has run out, also one whose answer is still on its way.
+    /// Returns whether every promise has expired, including those whose responses are still in flight.
     pub fn has_no_promises(&self, now: Moment) -> bool {
         self.last_request_at.is_none_or(|requested_at| now >= safe_expiry(requested_at, PROMISE_MILLIS))
     }
@@ -57,7 +59,7 @@ impl MasterLease {
         self.expires_at.plus(-PROMISE_REQUEST_LEAD_MILLIS).max(again)
     }
 
-    /// Whether promises are asked for now.
+    /// Starts a round of promise requests if one is due, and returns whether it did.
     pub fn start_round_if_due(&mut self, now: Moment) -> bool {
         let is_due = now >= self.next_request_at();
         if is_due {
@@ -66,12 +68,14 @@ impl MasterLease {
         is_due
     }
 
-    /// Whether a question goes to this slave: not before the last one has ended, or a master that hears nothing would bind its successor again and again.
+    /// Returns whether a promise request may be sent to this slave, and marks it as in flight. Only one request is in
+    /// flight per slave. Otherwise a master that receives no responses would keep blocking its successor with new
+    /// promises.
     pub fn try_begin_request(&mut self, slave: BrokerId) -> bool {
         self.pending_requests.insert(slave)
     }
 
-    /// The question to this slave was answered, or has failed.
+    /// Records that the request to this slave has completed or failed.
     pub fn finish_request(&mut self, slave: BrokerId) {
         self.pending_requests.remove(&slave);
     }
@@ -119,6 +123,6 @@ mod tests {
         lease.record_promise(BrokerId(3), Moment(1_700));
         assert!(holds(&lease, 2_399, &[2, 3]) && !holds(&lease, 2_400, &[2, 3]));
         lease.record_grant((Moment(0), 2_000), true);
-        assert!(!holds(&lease, 1_800, &[]), "anybody may be elected");
+        assert!(!holds(&lease, 1_800, &[]), "with unclean elections, any replica may be elected");
     }
 }

@@ -1,4 +1,4 @@
-//! A replica from its election until it leads no more.
+//! The state of a replica from its election as master until it steps down.
 
 use std::collections::BTreeMap;
 
@@ -15,20 +15,21 @@ use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::json;
 use crate::protocol::raft::Term;
 
-/// A master that hands over waits no longer for its slaves to have everything: `mqadmin electMaster` gives up after 3 s.
+/// How long a master waits for its slaves to catch up during a handover. It must be well below the 3 s after which
+/// `mqadmin electMaster` gives up.
 const HAND_OVER_MILLIS: i64 = 1_500;
 
-/// Slaves whose addresses are kept; they come from the network.
+/// The most slave addresses that are kept. They come from the network, so their number must be bounded.
 const ADDRESSES_MAX: usize = 64;
 
-/// How far it is on its way to the lead.
+/// The progress of an elected replica toward leading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The numbers of some records are not known, or the log is not synced.
+    /// The store is being promoted: the queue offsets of some records are not known yet, or the log is not flushed.
     Promoting,
-    /// Its epoch has been on its way to the disk since then.
+    /// The new epoch is being saved to disk, since the given time.
     SavingEpoch(Moment),
-    /// The first record of the epoch is on its way into the log.
+    /// The first record of the epoch is being appended to the log.
     AppendingMarker,
     Leading,
 }
@@ -38,13 +39,13 @@ pub(super) struct Master {
     own_id: BrokerId,
     term: Term,
     pub phase: Phase,
-    /// Where the log ended when it became its own.
+    /// The end of the log when this replica was promoted.
     pub start: PhysicalOffset,
     pub set: SyncStateTracker,
     lease: MasterLease,
-    /// Where slaves of ours take requests.
+    /// The request addresses of mqcontainer slaves.
     addresses: BTreeMap<BrokerId, String>,
-    /// It takes no more messages, and resigns then at the latest.
+    /// The deadline of a handover. While it is set, the master accepts no messages.
     resigns_at: Option<Moment>,
     pub has_notified_slaves: bool,
 }
@@ -65,7 +66,7 @@ impl Master {
         }
     }
 
-    /// The Controller names it still.
+    /// Applies an assignment in which the Controller still names this replica as master.
     pub fn apply_assignment(&mut self, now: Moment, assignment: Assignment) {
         self.lease.record_grant(assignment.lease, assignment.elects_unclean);
         self.set.apply_controller_set(&assignment.set);
@@ -91,7 +92,8 @@ impl Master {
         self.phase == Phase::Leading && self.resigns_at.is_none() && self.lease.is_valid(now, self.set.electable())
     }
 
-    /// Whether no promise of the past binds anybody: earlier masters write no more, and this one needs none.
+    /// Returns whether slaves may drop their earlier promises: previous masters no longer write, and this master relies
+    /// on no promise.
     pub fn releases_promises(&self, now: Moment) -> bool {
         self.may_write(now) && self.lease.has_no_promises(now)
     }
@@ -160,7 +162,8 @@ impl Master {
                 .encode(&mut command.ext);
                 effects.push(Effect::Call(address.clone(), command, ReplicaCall::Promise(self.term, slave, now)));
             } else if self.set.is_keeping_up(now, slave) {
-                // A Java slave promises nothing: that it still copies is all there is to know.
+                // A Java slave gives no promises. The only evidence that it does not lead is that it is still
+                // replicating.
                 self.lease.record_promise(slave, now);
             }
         }

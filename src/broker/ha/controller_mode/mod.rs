@@ -45,51 +45,53 @@ pub(crate) use identity_files::load_identity;
 pub use replica::Replica;
 pub use status::{ReplicaRole, ReplicaStatus};
 
-/// As a number of slaves that a message waits for: those of the SyncStateSet, whoever they are by then.
+/// A special count of required slave acknowledgements, which stands for all slaves currently in the SyncStateSet.
 pub(crate) const ALL_IN_SYNC_STATE_SET: usize = usize::MAX;
 
-/// Ids of replicas, in rising order.
+/// Replica ids in ascending order.
 pub type ReplicaIds = SmallVec<[BrokerId; 4]>;
 
-/// What a Controller or another replica was asked.
+/// Identifies a request to a Controller or another replica, so that its response can be handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaCall {
-    /// A heartbeat to the Controller at that place of the list, sent then; whether that one has long been silent.
+    /// A heartbeat: the index of the Controller, the send time, and whether that Controller has been silent for longer
+    /// than the heartbeat timeout.
     Heartbeat(usize, Moment, bool),
-    /// The request with this code that leads on to an id or a role, to the Controller at that place, sent then.
+    /// A request that leads to an id or a role: the request code, the index of the Controller, and the send time.
     ControllerRequest(i32, usize, Moment),
-    /// Another SyncStateSet, in this epoch.
+    /// A request to change the SyncStateSet in the given master epoch.
     AlterSyncStateSet(Term),
-    /// Where the log of this epoch's master is.
+    /// A request for the HA address of the given epoch's master.
     MasterHaAddress(Term),
-    /// That a slave of this epoch does not lead, sent then.
+    /// A request for a slave's promise not to lead: the master epoch, the slave, and the send time.
     Promise(Term, BrokerId, Moment),
 }
 
 impl ReplicaCall {
-    /// Whether the next one goes over a new connection if this one gets no answer: after a partition TCP may take minutes to try the old one again.
-    /// Not lightly with a Controller, since Java's takes a closed connection for a dead broker.
+    /// Returns whether a timeout of this request makes the next one use a new connection. After a network partition,
+    /// TCP may take minutes to retransmit on the old one. A connection to a Controller is replaced only after a long
+    /// silence, because the Java Controller treats a closed connection as a dead broker.
     pub(crate) fn reconnects_on_timeout(self) -> bool {
         matches!(self, ReplicaCall::Heartbeat(.., true) | ReplicaCall::MasterHaAddress(_) | ReplicaCall::Promise(..))
     }
 }
 
-/// What the broker does next, in this order.
+/// An action that the replica asks the broker to perform. Effects are applied in order.
 #[derive(Debug)]
 enum Effect {
-    /// Ask whoever has this address.
+    /// Send a request to this address.
     Call(String, Command, ReplicaCall),
-    /// Write a file, or remove it.
+    /// Write a file, or remove it if the content is `None`.
     Save(ReplicaFile, Option<String>),
-    /// Sync the log now.
+    /// Flush the commit log now.
     FlushLog,
-    /// The log follows [`Replica::master`] from now on, or nobody.
+    /// Replicate from [`Replica::master`] from now on, or stop replicating if there is no master.
     Follow,
-    /// The master hands over: its slaves are to fetch its tables once more.
+    /// Make the slaves fetch the metadata once more, because the master is handing over.
     FinalMetadataSync,
     /// Append the first record of the epoch.
     AppendMarker(Term),
-    /// It is not the master of this epoch any more, nor on its way.
+    /// Stop being the master of this epoch, or abandon the promotion if `has_led` is false.
     StepDown { term: Term, has_led: bool },
 }
 

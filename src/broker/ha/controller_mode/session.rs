@@ -1,9 +1,9 @@
-//! What a replica says to the Controllers, and what it makes of their answers.
+//! A replica's session with the Controllers: the requests that it sends and the handling of their responses.
 //!
 //! ```text
-//! who leads (1005) -> next id (1012) -> file -> apply (1013) -> file -> address (1003) -> heartbeats to all (904)
-//! ours:   the leader answers a heartbeat with master, set and lease, and elects by itself
-//! Java's: is asked with each heartbeat who is master (1004), and to elect one when there is none (1002)
+//! find leader (1005) -> next id (1012) -> save -> apply for id (1013) -> save -> register (1003) -> heartbeats to all (904)
+//! mqcontainer Controller: the leader responds to a heartbeat with master, SyncStateSet and lease, and starts elections itself
+//! Java Controller:        after each heartbeat the replica queries the master (1004), and requests an election if there is none (1002)
 //! ```
 
 use std::sync::Arc;
@@ -24,47 +24,47 @@ use crate::protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset
 use crate::protocol::raft::{LogEnd, Term};
 use crate::protocol::{json, properties_text};
 
-/// The pause after a request that was in vain.
+/// The delay before a failed request is retried.
 const RETRY_MILLIS: i64 = 100;
 
-/// Heartbeats within one timeout at least: a lease outlasts some that are lost.
+/// The minimum number of heartbeats per heartbeat timeout, so that a lease survives a few lost ones.
 const HEARTBEATS_PER_TIMEOUT: i64 = 4;
 
-/// What the Controller has decided for the group.
+/// The Controller's current decision for the group: its master, SyncStateSet and lease.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Assignment {
     pub epoch: Term,
-    /// Id and address.
+    /// The master's id and address.
     pub master: Option<(BrokerId, Arc<str>)>,
-    /// The life in which it was elected; Java does not know.
+    /// The incarnation of the master that was elected. The Java Controller does not track it.
     pub master_incarnation: Option<i64>,
     pub set: SyncStateSet,
-    /// When the question was sent, and for how long from then nobody else is elected.
+    /// When the request was sent, and for how many milliseconds from then no other replica will be elected.
     pub lease: (Moment, i64),
     pub hand_over: bool,
     pub elects_unclean: bool,
-    /// Whose heartbeats come; Java does not say.
+    /// The replicas whose heartbeats reach the Controller. The Java Controller does not report them.
     pub alive: Option<ReplicaIds>,
 }
 
-/// What an answer means for the role.
+/// The consequence of a Controller's response for the replica's role.
 pub(super) enum SessionUpdate {
     Assigned(Assignment),
-    /// The Controller does not know this replica: what it has said before is void.
+    /// The Controller does not know this replica, so earlier assignments are void.
     UnknownReplica,
 }
 
-/// What a replica says of itself.
+/// The state that a replica reports in a heartbeat.
 pub(super) struct Heartbeat {
     pub report: ReplicaReport,
     pub log: LogEnd,
     pub confirmed: PhysicalOffset,
-    /// It is named as master, and will not be.
+    /// Whether the Controller names this replica as master although it has given up or declined the role.
     pub has_resigned: bool,
     pub lacks_master: bool,
 }
 
-/// The next step to being known by the Controller.
+/// The next step of registering with the Controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RegistrationStep {
     GetNextId,
@@ -75,7 +75,7 @@ enum RegistrationStep {
     Done,
 }
 
-/// A replica's dealings with its Controllers.
+/// The state of a replica's communication with its Controllers.
 #[derive(Debug)]
 pub(super) struct ControllerSession {
     group: BrokerIdentity,
@@ -83,29 +83,31 @@ pub(super) struct ControllerSession {
     priority: i32,
     timeout: i64,
     interval: i64,
-    /// `controllerAddr`, and behind them a leader that is not among them.
+    /// The addresses in `controllerAddr`, followed by the leader's address if that is not one of them.
     controllers: Vec<Arc<str>>,
     configured_count: usize,
-    /// When each has last answered a heartbeat, or its connection was given up.
+    /// When each Controller last responded to a heartbeat, or when its connection was last given up.
     last_response_at: Vec<Moment>,
-    /// Who owes the answer to the last heartbeat, and is left out once: a master that hears nothing would else put off its own replacement.
+    /// Whether each Controller has yet to respond to the last heartbeat. If so, one heartbeat to it is skipped.
+    /// Otherwise a master that receives no responses would keep postponing its own replacement.
     heartbeat_pending: Vec<bool>,
     leader: Option<usize>,
-    /// Who was last asked for the leader.
+    /// The index of the Controller that was queried last. The search for the leader continues after it.
     last_queried: usize,
     is_java: bool,
     id: Option<BrokerId>,
     registration: RegistrationStep,
-    /// When the next errand may go; `None` while one is under way.
+    /// When the next request other than a heartbeat may be sent. `None` while one is in flight.
     next_request_at: Option<Moment>,
-    /// Java's Controller is to be asked for an election in this name, and who is master.
+    /// The broker id with which to request an election from a Java Controller. `needs_poll` is set when that Controller
+    /// must be queried for the master.
     election_candidate: Option<BrokerId>,
     needs_poll: bool,
-    /// Its `enableElectUncleanMaster`, once its leader has been asked.
+    /// The Java Controller's `enableElectUncleanMaster`, once it has been fetched from the leader.
     elects_unclean: Option<bool>,
     next_heartbeat_at: Moment,
     last_report: ReplicaReport,
-    /// Why the last errand was in vain.
+    /// The reason why the last request failed.
     last_error: Option<String>,
 }
 
@@ -167,7 +169,7 @@ impl ControllerSession {
         self.last_error.as_deref()
     }
 
-    /// There is news: the next heartbeat fetches it now.
+    /// Makes the next heartbeat due at once, to fetch a changed assignment.
     pub fn heartbeat_now(&mut self, now: Moment) {
         self.next_heartbeat_at = now;
         self.heartbeat_pending.fill(false);
@@ -196,7 +198,8 @@ impl ControllerSession {
 
     fn send_heartbeats(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
         let Heartbeat { report, log, confirmed, has_resigned, lacks_master } = heartbeat;
-        // Java replaces a master only when it takes it for dead.
+        // The Java Controller replaces a master only if it considers it dead, so a heartbeat timeout of 0 is sent to
+        // force that.
         let forces_expiry = self.is_java && (has_resigned || report.stopping);
         let mut command = request(code::BROKER_HEARTBEAT);
         BrokerHeartbeatRequest {
@@ -228,7 +231,8 @@ impl ControllerSession {
             ));
         }
         self.election_candidate = match self.is_java {
-            // In the Controller's own name, so that the epoch ends also when nobody else can be elected.
+            // The id -1 makes it the Controller's own election, so the epoch ends even if no other replica can be
+            // elected.
             true if has_resigned => Some(BrokerId(-1)),
             true if lacks_master && !report.learner && !report.stopping => self.id,
             _ => None,
@@ -238,7 +242,7 @@ impl ControllerSession {
         self.last_report = report;
     }
 
-    /// The code of the next request, if one is needed.
+    /// Returns the code of the next request, if one is needed.
     fn next_request_code(&self) -> Option<i32> {
         match self.registration {
             _ if self.leader.is_none() => Some(code::CONTROLLER_GET_METADATA_INFO),
@@ -286,7 +290,7 @@ impl ControllerSession {
         command
     }
 
-    /// A file is written.
+    /// Continues the registration after an identity file has been saved.
     pub fn on_file_saved(&mut self, file: ReplicaFile, effects: &mut Vec<Effect>) {
         match (file, self.registration.clone()) {
             (ReplicaFile::TempIdentity, RegistrationStep::SaveTempIdentity(identity)) => {
@@ -349,7 +353,7 @@ impl ControllerSession {
             Err(reason) => {
                 let last_error = format!("{}: {reason}", self.controllers[controller_index]);
                 if self.last_error.is_none() {
-                    tracing::info!(broker = %self.group, last_error, "looks for the leader of its Controllers");
+                    tracing::info!(broker = %self.group, last_error, "a request to a Controller failed; looking for the Controller leader");
                 }
                 self.leader.take_if(|leader| *leader == controller_index);
                 (self.next_request_at, self.last_error) = (Some(now.steady.plus(RETRY_MILLIS)), Some(last_error));
@@ -380,7 +384,7 @@ impl ControllerSession {
                 effects.push(Effect::Save(ReplicaFile::Identity, Some(content)));
                 self.registration = RegistrationStep::SaveId(id);
             }
-            // Another replica was quicker.
+            // Another replica took the id first.
             (code::CONTROLLER_APPLY_BROKER_ID, response::CONTROLLER_BROKER_ID_INVALID, _) => {
                 self.registration = RegistrationStep::GetNextId;
             }
@@ -396,7 +400,7 @@ impl ControllerSession {
                 self.elects_unclean =
                     Some(keys.iter().any(|(key, value)| key == "enableElectUncleanMaster" && value == "true"));
             }
-            // The question that follows tells what came of it.
+            // The result of the election is fetched by the CONTROLLER_GET_REPLICA_INFO request that follows.
             (code::CONTROLLER_ELECT_MASTER, ..) => {}
             (code::CONTROLLER_GET_REPLICA_INFO, response::SUCCESS, _) => {
                 let header = MasterInfo::decode(&response.ext).map_err(|error| error.to_string())?;
@@ -419,7 +423,10 @@ impl ControllerSession {
 
     fn find_leader(&mut self, now: Moment, controller_index: usize, response: &Command) -> Result<(), String> {
         let header = ControllerMetadata::decode(&response.ext).map_err(|error| error.to_string())?;
-        let address = header.leader_address.filter(|address| !address.is_empty()).ok_or("it knows no leader")?;
+        let address = header
+            .leader_address
+            .filter(|address| !address.is_empty())
+            .ok_or("this Controller does not know a leader")?;
         let known = if header.is_leader {
             Some(controller_index)
         } else {
@@ -439,9 +446,10 @@ impl ControllerSession {
         Identity { id, check_code: Some(format!("{};{}", self.address, now.wall.0)) }
     }
 
-    /// The Controller has lost its store, or was told to forget this replica.
+    /// Applies for the replica's id again, after the Controller has lost its store or an operator has removed the
+    /// replica from it.
     fn reapply_for_id(&mut self, now: Now) -> Option<SessionUpdate> {
-        tracing::warn!(broker = %self.group, "the Controller does not know this replica, which applies for its id again");
+        tracing::warn!(broker = %self.group, "the Controller does not know this replica; applying for the same id again");
         self.registration = RegistrationStep::ApplyId(self.new_temp_identity(now, self.id?));
         Some(SessionUpdate::UnknownReplica)
     }

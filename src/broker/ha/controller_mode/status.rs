@@ -1,4 +1,4 @@
-//! What operators see of a broker under a Controller.
+//! The status of a broker in Controller mode, as shown to operators.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,27 +7,28 @@ use super::ReplicaIds;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::raft::Term;
 
-/// What a replica is now.
+/// The current role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReplicaRole {
-    /// It knows of no master, or is about to become it.
+    /// The replica knows of no master, or is about to become the master.
     Waiting,
-    /// It copies the master.
+    /// The replica replicates from the master.
     Slave,
-    /// It copies the master, and is never elected (`asyncLearner`).
+    /// The replica replicates from the master and is never elected (`asyncLearner`).
     Learner,
-    /// It takes messages.
+    /// The replica is the master and accepts messages.
     Master,
-    /// A master that takes none: it hands over, or another one may have been elected.
+    /// The replica is the master but rejects messages, because it is handing over or another replica may have been
+    /// elected.
     Fenced,
 }
 
 impl ReplicaRole {
-    /// All of them.
+    /// All roles.
     pub const ALL: [ReplicaRole; 5] = [Self::Waiting, Self::Slave, Self::Learner, Self::Master, Self::Fenced];
 
-    /// One word.
+    /// Returns the name of the role as one lowercase word.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -40,34 +41,34 @@ impl ReplicaRole {
     }
 }
 
-/// A replica and its group, as far as it knows.
+/// The status of a replica and its view of its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaStatus {
-    /// The id that the Controller has given it.
+    /// The id that the Controller assigned to the replica.
     pub id: Option<BrokerId>,
-    /// What it is.
+    /// The replica's current role.
     pub role: ReplicaRole,
     /// The master epoch.
     pub epoch: Term,
-    /// Id and address of the master.
+    /// The id and address of the master.
     pub master: Option<(BrokerId, Arc<str>)>,
-    /// Who may be elected.
+    /// The SyncStateSet: the replicas that can be elected.
     pub sync_state_set: ReplicaIds,
-    /// The address of the Controllers' leader, while it answers.
+    /// The address of the Controller leader, as long as it responds.
     pub controller: Option<Arc<str>>,
-    /// It may have lost bytes that it has acknowledged, and has not caught up since.
+    /// Whether the replica may have lost acknowledged messages and has not caught up since.
     pub in_doubt: bool,
 }
 
 impl ReplicaStatus {
-    /// Whether it belongs to the SyncStateSet and has all that this promises.
+    /// Returns whether the replica is in the SyncStateSet and is not suspected of having lost messages.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
         !self.in_doubt && self.id.is_some_and(|id| self.sync_state_set.contains(&id))
     }
 
-    /// Whether it does its part: a slave does when it could take over.
+    /// Returns whether the replica fulfills its role. A slave is ready only if it could take over as master.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         match self.role {
@@ -85,11 +86,13 @@ impl fmt::Display for ReplicaStatus {
         write!(f, "replica {id} is {} in epoch {}, SyncStateSet {set:?}", self.role.as_str(), self.epoch)?;
         match &self.controller {
             Some(leader) => write!(f, ", Controller {leader}")?,
-            None => f.write_str(", no Controller answers")?,
+            None => f.write_str(", no Controller responds")?,
         }
         match (self.in_doubt, &self.master) {
-            (true, None) => f.write_str("; it may have lost messages, start the others of the set too"),
-            (true, Some(_)) => f.write_str("; it may have lost messages, and fetches them"),
+            (true, None) => {
+                f.write_str("; it may have lost messages, so start the other members of the SyncStateSet too")
+            }
+            (true, Some(_)) => f.write_str("; it may have lost messages and is fetching them from the master"),
             (false, _) => Ok(()),
         }
     }

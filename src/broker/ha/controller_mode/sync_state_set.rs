@@ -1,11 +1,12 @@
-//! A master's SyncStateSet: who belongs into it, and up to where all of them have the log.
+//! A master's SyncStateSet: which slaves belong in it, and the offset up to which all of them have the log.
 //!
 //! ```text
-//! grows:    a slave keeps up --> it is waited for --> it has all that is confirmed --> proposed --> agreed
-//! shrinks:  link gone, or too slow --> the master syncs what is confirmed --> proposed --> agreed --> no longer waited for
+//! grows:    a slave keeps up --> sends wait for it --> it has everything confirmed --> proposed --> agreed
+//! shrinks:  link closed, or too slow --> the master flushes what is confirmed --> proposed --> agreed --> sends no longer wait for it
 //! ```
 //!
-//! A proposal whose answer is lost may still be accepted. So all who were proposed are waited for until the set has a new epoch, which voids the rest.
+//! The Controller may have accepted a proposal whose response was lost. The master therefore waits for every proposed
+//! slave until the set has a new epoch, which voids all outstanding proposals.
 
 use std::collections::BTreeMap;
 
@@ -13,28 +14,29 @@ use super::ReplicaIds;
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
-/// So long a new master waits for a member to come, and any master for one that the Controller does not hear either.
+/// How long a new master waits for a member to connect, and how long any master waits for a member whose heartbeats do
+/// not reach the Controller either.
 const GRACE_MILLIS: i64 = 300;
 
-/// A slave that is no further behind may join: producers wait for it from then on.
+/// The largest lag with which a slave may join the set. Producers wait for the slave from then on.
 const JOIN_LAG_MILLIS_MAX: i64 = 500;
 
-/// While something is open, it is looked at this often.
+/// How often the set is re-evaluated while a change is pending or a member is behind.
 const CHECK_INTERVAL_MILLIS: i64 = 50;
 
-/// Nobody is added for so long after the Controller has refused a set.
+/// How long no slave is added after the Controller has rejected a proposal.
 const REJECTION_BACKOFF_MILLIS: i64 = 1_000;
 
-/// A slave's newest link.
+/// The state of a slave's newest replication link.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlaveLink {
     pub slave: BrokerId,
     pub acked_offset: PhysicalOffset,
-    /// It has the topics and groups, as far as can be known.
+    /// Whether the slave has the current topics and groups, as far as the master knows.
     pub has_metadata: bool,
 }
 
-/// The ends of the master's log.
+/// The written and flushed end offsets of the master's log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogEnds {
     pub written: PhysicalOffset,
@@ -44,33 +46,34 @@ pub(super) struct LogEnds {
 #[derive(Clone, Copy, Debug, Default)]
 struct SlaveProgress {
     link: Option<SlaveLink>,
-    /// It has all that the master had then.
+    /// The slave has everything that the master had at this time.
     caught_up_at: Option<Moment>,
-    /// What it has to reach next for that, and since when.
+    /// The next offset that the slave must reach, and when the master's log ended there. Reaching it advances
+    /// `caught_up_at`.
     target: (PhysicalOffset, Moment),
 }
 
-/// The set of one master epoch. The lists hold slaves only.
+/// Tracks the SyncStateSet during one master epoch. Its id lists contain only slaves, not the master.
 #[derive(Debug, Default)]
 pub(super) struct SyncStateTracker {
     own_id: BrokerId,
-    /// `haMaxTimeSlaveNotCatchup`, `minInSyncReplicas`.
+    /// The value of `haMaxTimeSlaveNotCatchup`. The next field is `minInSyncReplicas`.
     max_lag_millis: i64,
     min_in_sync: usize,
     agreed: ReplicaIds,
     epoch: i32,
     desired: ReplicaIds,
-    /// All of those in proposals that may yet be accepted, and whether one of these lacks a member.
+    /// The slaves in all proposals that may still be accepted, and whether one of those proposals removes a member.
     proposed: Option<(ReplicaIds, bool)>,
-    /// The proposal that is on its way.
+    /// The proposal that awaits the Controller's response.
     in_flight: Option<ReplicaIds>,
     next_proposal_at: Moment,
     next_expansion_at: Moment,
     alive: Option<ReplicaIds>,
     slaves: BTreeMap<BrokerId, SlaveProgress>,
-    /// Where the log ended when the epoch was opened, and when that was.
+    /// The end of the log and the time when the epoch was opened.
     opened: (PhysicalOffset, Moment),
-    /// The same of the last look.
+    /// The end of the log and the time at the last call of `update`.
     last_update: (PhysicalOffset, Moment),
     confirmed: PhysicalOffset,
 }
@@ -80,12 +83,13 @@ impl SyncStateTracker {
         SyncStateTracker { own_id, max_lag_millis, min_in_sync, epoch: -1, ..SyncStateTracker::default() }
     }
 
-    /// Slaves may come from now on. Anything before `start` may have been acknowledged by an earlier master.
+    /// Opens the epoch, after which slaves may connect. An earlier master may have acknowledged anything before
+    /// `start`.
     pub fn open(&mut self, now: Moment, start: PhysicalOffset) {
         (self.opened, self.last_update) = ((start, now), (start, now));
     }
 
-    /// The Controller has this set.
+    /// Adopts the set reported by the Controller, if its epoch is newer.
     pub fn apply_controller_set(&mut self, set: &SyncStateSet) {
         if set.sync_state_set_epoch > self.epoch {
             self.agreed = set.sync_state_set.iter().copied().map(BrokerId).filter(|id| *id != self.own_id).collect();
@@ -102,7 +106,7 @@ impl SyncStateTracker {
         &self.agreed
     }
 
-    /// The slaves that the Controller takes for members, or may come to.
+    /// Returns the slaves that the Controller considers members, or will if it accepts an outstanding proposal.
     pub fn electable(&self) -> impl Iterator<Item = BrokerId> {
         let proposed = self.proposed.iter().flat_map(|(ids, _)| ids).filter(|id| !self.agreed.contains(id));
         self.agreed.iter().chain(proposed).copied()
@@ -112,13 +116,13 @@ impl SyncStateTracker {
         self.confirmed
     }
 
-    /// Whether a slave is linked and hardly behind.
+    /// Returns whether a slave is connected and its lag is small enough to join the set.
     pub fn is_keeping_up(&self, now: Moment, id: BrokerId) -> bool {
         let caught_up_at = self.slaves.get(&id).and_then(|slave| slave.caught_up_at);
         caught_up_at.is_some_and(|time| now.since(time) <= JOIN_LAG_MILLIS_MAX.min(self.max_lag_millis))
     }
 
-    /// Up to where so many of the members have the log.
+    /// Returns the offset up to which at least `slaves` electable slaves have the log.
     pub fn offset_replicated_to(&self, slaves: usize) -> PhysicalOffset {
         let acked_offsets = || self.electable().map(|id| self.acked_offset(id));
         acked_offsets()
@@ -131,12 +135,14 @@ impl SyncStateTracker {
         self.slaves.get(&id).and_then(|slave| slave.link).map(|link| link.acked_offset).unwrap_or_default()
     }
 
-    /// Whether a member is about to leave: then nothing counts that only it could bring back after a power failure here.
+    /// Returns whether a member is about to be removed. Only flushed data is confirmed then, because after a power
+    /// failure of the master that member might be the only one with the rest.
     pub fn is_shrinking(&self) -> bool {
         matches!(self.proposed, Some((_, true))) || self.agreed.iter().any(|id| !self.desired.contains(id))
     }
 
-    /// Takes note of the links, oldest first, and of what they confirm.
+    /// Updates the slaves' progress, the desired set and the confirm offset from `links`, which is ordered oldest
+    /// first.
     pub fn update(&mut self, now: Moment, ends: LogEnds, links: &[SlaveLink]) {
         self.slaves.values_mut().for_each(|slave| slave.link = None);
         for link in links {
@@ -178,7 +184,7 @@ impl SyncStateTracker {
         is_alive && self.is_keeping_up(now, id) && link.has_metadata && now >= self.next_expansion_at
     }
 
-    /// The set to ask the Controller for now, after a look.
+    /// Returns the set to propose to the Controller now, if any. Call `update` first.
     pub fn propose(&mut self, now: Moment, flushed: PhysicalOffset) -> Option<SyncStateSet> {
         if self.in_flight.is_some() || now < self.next_proposal_at || self.is_settled() {
             return None;
@@ -211,7 +217,7 @@ impl SyncStateTracker {
         self.desired == self.agreed && self.proposed.is_none()
     }
 
-    /// When to look again, with a log that ends there now.
+    /// Returns when `update` must next be called, given that the log now ends at `written`.
     pub fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
         let (end, time) = self.last_update;
         let needs_check = !self.is_settled() || self.agreed.iter().any(|id| self.acked_offset(*id) < end);
@@ -219,12 +225,12 @@ impl SyncStateTracker {
     }
 }
 
-/// What became of a proposal.
+/// The outcome of proposing a SyncStateSet to the Controller.
 pub(super) enum ProposalOutcome {
     Agreed(SyncStateSet),
-    /// Java's Controller has that set already, and gives it no new epoch.
+    /// The Java Controller already has this set and does not give it a new epoch.
     Unchanged,
-    /// Somebody in it does not count as alive.
+    /// The Controller does not consider one of the proposed replicas alive.
     Refused,
     Unknown,
 }
@@ -243,7 +249,7 @@ mod tests {
         set
     }
 
-    /// What is confirmed, and what is proposed.
+    /// Updates the tracker, and returns the confirm offset and the proposed set (empty if there is no proposal).
     fn update(
         set: &mut SyncStateTracker,
         now: i64,

@@ -8,13 +8,14 @@ use crate::broker::error::Error;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Moment;
 
-/// A question waits this long, less than the 3 s that clients wait for the answer. Then they ask again.
+/// How long a query waits before it is rejected and the client retries. This is less than the clients' 3 s request
+/// timeout.
 const WAIT_MILLIS: i64 = 2_000;
 
-/// Questions that may wait.
+/// The most queries that may wait.
 const WAITING_MAX: usize = 10_000;
 
-/// Questions that wait, oldest first.
+/// The waiting queries, oldest first.
 #[derive(Debug, Default)]
 pub struct DeferredQueries(VecDeque<DeferredQuery>);
 
@@ -26,7 +27,7 @@ pub(super) struct DeferredQuery {
     received_at: Moment,
 }
 
-/// Has a question wait.
+/// Queues a query for later, or fails if too many are waiting.
 pub(crate) fn defer_query(
     deferred_queries: &mut DeferredQueries,
     turn: &Turn,
@@ -52,7 +53,7 @@ impl DeferredQueries {
         self.0.is_empty()
     }
 
-    /// When the oldest query times out.
+    /// Returns when the oldest query times out.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         self.0.front().map(|oldest| oldest.received_at.plus(WAIT_MILLIS))
     }

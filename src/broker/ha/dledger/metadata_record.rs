@@ -1,11 +1,13 @@
-//! A change of one topic or one group as it stands in the log of a DLedger group: a message of [`topic_name::DLEDGER_TABLES`]. Pure.
+//! The record for a change of one topic or consumer group in the log of a DLedger group: a message of
+//! [`topic_name::DLEDGER_TABLES`]. Pure.
 //!
 //! ```text
-//! {"groupConfig":null, "name":"orders", "table":"TOPIC", "topicConfig":{Java's TopicConfig}}     no configuration: it is gone
-//! property GONE_TOPIC=orders when the topic is gone: by that the store forgets its queues, wherever it dispatches the record
+//! {"groupConfig":null, "name":"orders", "table":"TOPIC", "topicConfig":{Java's TopicConfig}}     no configuration: deleted
+//! property MQC_GONE_TOPIC=orders on a topic deletion: the store removes the topic's queues whenever it dispatches the record
 //! ```
 //!
-//! The whole entry stands in it and nothing else, so the newest record of a name says all of it, and applying all of them again ends at the same.
+//! A record contains the complete entry and nothing else. The newest record for a name therefore defines the entry, and
+//! replaying all records gives the same result.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,10 +25,11 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::topic_name;
 use crate::store::NewMessage;
 
-/// The longest body; what is longer is refused. A topic has some hundred bytes, unless somebody gives it many attributes.
+/// The largest record body. A larger change is rejected. A topic takes a few hundred bytes unless it has many
+/// attributes.
 pub const RECORD_BYTES_MAX: usize = 64 << 10;
 
-/// What an entry is from the record on; none when it is gone.
+/// The new value of a topic or group. `None` means that it was deleted.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum MetadataChange {
     Topic { name: Arc<str>, config: Option<TopicConfig> },
@@ -55,10 +58,10 @@ struct RecordBody {
 }
 
 impl MetadataChange {
-    /// Reads a record's body.
+    /// Parses the body of a record.
     ///
     /// # Errors
-    /// When it is not one of these.
+    /// Fails if the body is not a metadata change.
     pub(super) fn from_body(body: &[u8]) -> Result<MetadataChange, json::JsonError> {
         let RecordBody { forbidden, group_config, name, table, topic_config } = json::from_java(body)?;
         let name: Arc<str> = name.into();
@@ -77,7 +80,7 @@ impl MetadataChange {
         })
     }
 
-    /// The record's body.
+    /// Serializes the change as the body of a record.
     pub(super) fn to_body(&self) -> Vec<u8> {
         json::to_java(&match self {
             MetadataChange::Topic { name, config } => RecordBody {
@@ -96,7 +99,7 @@ impl MetadataChange {
         })
     }
 
-    /// The topic that is gone by this.
+    /// Returns the topic that this change deletes, if any.
     pub(super) fn deleted_topic(&self) -> Option<&Arc<str>> {
         match self {
             MetadataChange::Topic { name, config: None } => Some(name),
@@ -104,10 +107,10 @@ impl MetadataChange {
         }
     }
 
-    /// The message that stores it.
+    /// Builds the message that stores this change in the log.
     pub(super) fn to_message(&self, now: Millis, host: SocketAddr, body: Vec<u8>) -> NewMessage {
         let mut properties = String::new();
-        // No queue has a name with a control character, so nothing is forgotten for one.
+        // No consume queue has a name with a control character, so such a topic has no queues to remove.
         if let Some(name) = self.deleted_topic().filter(|name| !name.contains(char::is_control)) {
             properties::append(&mut properties, key::DELETED_TOPIC, name);
         }

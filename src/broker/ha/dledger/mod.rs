@@ -40,17 +40,17 @@ use crate::protocol::topic_name;
 pub use crate::quorum::{Member, RaftStatus};
 pub use state_file::{BootMarker, discard_log_if_pending, is_log_discard_pending, open_state};
 
-/// The topic of markers: the first record of each epoch, so that none is empty. Not in the table of topics; Java opens a directory with
-/// it as any other.
+/// The topic of epoch markers. A marker is the first record of each epoch, so that no epoch is empty. The topic is not
+/// in the topic table, and Java opens a store that contains it like any other.
 pub const MARKER_TOPIC: &str = topic_name::DLEDGER_EPOCH;
 
-/// Messages that may wait to be committed (Java: `LEADER_PENDING_FULL`).
+/// The most messages that may wait to be committed (Java: `LEADER_PENDING_FULL`).
 pub(crate) const PENDING_MAX: usize = 10_000;
 
-/// A member that leaves.
+/// The state of a member whose broker is shutting down.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::broker) struct PendingShutdown {
-    /// Who led when it was told to stop.
+    /// The leader at the time when the shutdown began.
     leader: Option<MemberId>,
     pub(in crate::broker) deadline: Moment,
 }

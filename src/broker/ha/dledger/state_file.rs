@@ -1,4 +1,5 @@
-//! What a member finds when it starts: `raftState`, or a directory that was a master's or a slave's until now.
+//! Loading of a DLedger member's persistent state at startup: the `raftState` file, or a store that belonged to a
+//! master or slave until now.
 
 use std::path::{Path, PathBuf};
 
@@ -9,34 +10,38 @@ use crate::protocol::raft::{MemberId, Membership, Term};
 use crate::raft::{HardState, SuspectedLogLoss};
 use crate::replication::epochs::Epochs;
 
-/// How far behind the newest epoch of a master the terms of its new group begin. A master begins an epoch with each start; those of the last
-/// starts may be unknown to its slaves, and a term with the number of one of them would be taken for it.
+/// The gap between the newest epoch of a former master and the first term of its new DLedger group. A master starts an
+/// epoch at every startup, and its slaves may not know the latest ones. Without the gap, a term could be mistaken for
+/// such an epoch with the same number.
 const TERM_GAP_AFTER_EPOCHS: i32 = 1_000;
 
-/// The kernel's name for the time since it was started: page caches do not outlive it.
+/// The kernel's id of the current boot. The page cache survives only as long as this id stays the same.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// What the mark of a life says that acknowledged nothing before it was synced.
+/// The content of the boot marker of an incarnation that ran with SYNC_FLUSH, and so acknowledged nothing before it was
+/// flushed.
 const SYNC_FLUSH_MARKER: &[u8] = b"synced";
 
-/// Whether a member lost what it had not synced: the file `raftLife` names the boot during which its last life began.
+/// Detects whether a member lost unflushed data. The file `raftLife` holds the id of the boot in which its previous
+/// incarnation started.
 #[derive(Debug)]
 pub struct BootMarker {
     path: PathBuf,
     content: Vec<u8>,
-    /// The last life ended without a stop, and the machine has been started since.
+    /// Whether the previous incarnation did not shut down gracefully and the machine has been rebooted since.
     pub lost_power: bool,
 }
 
 impl BootMarker {
-    /// Looks at the last life; must come before the store is opened, which marks it as running.
+    /// Checks how the previous incarnation ended. Must be called before the store is opened, because opening marks the
+    /// store as running.
     #[must_use]
     pub fn inspect(disk: &dyn Disk, config: &Broker) -> BootMarker {
         let path = config.store.root.join("raftLife");
         let boot_id = disk.read(Path::new(BOOT_ID)).unwrap_or_default();
         let is_async = config.store.flush.disk == FlushDiskType::Async;
         let stopped_cleanly = !disk.exists(&config.store.abort());
-        // A mark that cannot be read, or none, may hide anything.
+        // If the marker is missing or unreadable, a power failure cannot be ruled out.
         let previous = disk.read(&path).ok();
         let is_safe = match &previous {
             Some(content) => content == SYNC_FLUSH_MARKER || !boot_id.is_empty() && *content == boot_id,
@@ -46,10 +51,10 @@ impl BootMarker {
         BootMarker { path, content, lost_power: !stopped_cleanly && !is_safe }
     }
 
-    /// The next life begins; what was found out is on disk by now.
+    /// Writes the marker for the new incarnation. The caller must have saved the finding of `inspect` to disk first.
     ///
     /// # Errors
-    /// [`StateFileError::Io`].
+    /// Returns [`StateFileError::Io`] if the file cannot be written.
     pub fn save(self, disk: &dyn Disk) -> Result<(), StateFileError> {
         let is_same = disk.read(&self.path).is_ok_and(|content| content == self.content);
         let written = if is_same { Ok(()) } else { disk.replace(&self.path, &self.content, None) };
@@ -57,7 +62,7 @@ impl BootMarker {
     }
 }
 
-/// Whether the promises in `path` say that the log is to be given up.
+/// Returns whether the Raft state in `path` records that the log must be discarded.
 #[must_use]
 pub fn is_log_discard_pending(disk: &dyn Disk, path: &Path) -> bool {
     let hard_state =
@@ -65,20 +70,21 @@ pub fn is_log_discard_pending(disk: &dyn Disk, path: &Path) -> bool {
     hard_state.is_some_and(|hard_state| hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog))
 }
 
-/// A member whose group has deleted what its log needs next gives its log up; queues and index go with it when the store is opened. Its promises stay, and
-/// say until then that this is to be done: a crash on the way is gone on from.
+/// Discards the log of a member that cannot catch up, because its group has deleted the records that it needs next. The
+/// consume queues and the index are removed when the store is opened. The Raft state is kept and records the pending
+/// discard until then, so the discard is resumed after a crash.
 ///
 /// # Errors
-/// [`StateFileError::Io`].
+/// Returns [`StateFileError::Io`] if the files cannot be removed.
 pub fn discard_log_if_pending(disk: &dyn Disk, path: &Path, config: &Broker) -> Result<(), StateFileError> {
     if !is_log_discard_pending(disk, path) {
         return Ok(());
     }
     let (log, epochs) = (&config.store.commit_log, config.store.epoch_file());
     let io = |error: std::io::Error| StateFileError::Io { path: log.clone(), reason: error.to_string() };
-    // Whoever has it locked is named when the store is opened.
+    // If another process holds the lock, opening the store reports that error and names the process.
     let Ok(_lock) = disk.lock(&config.store.lock()) else { return Ok(()) };
-    tracing::warn!(path = %log.display(), "the log is given up and begins anew where that of the group begins");
+    tracing::warn!(path = %log.display(), "discarding the local commit log; replication restarts at the start of the group's log");
     let is_commit_log_file = |name: &str| name.len() == 20 && name.bytes().all(|digit| digit.is_ascii_digit());
     for entry in disk.list(log).map_err(io)?.into_iter().filter(|entry| is_commit_log_file(&entry.name)) {
         disk.remove(&log.join(entry.name)).map_err(io)?;
@@ -87,13 +93,14 @@ pub fn discard_log_if_pending(disk: &dyn Disk, path: &Path, config: &Broker) -> 
     disk.remove(&epochs.with_extension("bak")).and_then(|()| disk.remove(&epochs)).map_err(io)
 }
 
-/// What this member has promised, from `path`, and with `epochs` the newest in its log. `lacks` is what it may have lost of what it has acknowledged.
+/// Loads the member's Raft state (term, vote and membership) from `path`. `epochs` are the epochs of its log, and
+/// `suspected_loss` describes acknowledged data that it may have lost.
 ///
-/// A directory without the file was no member's before: its terms begin behind its epochs. So do those of one that a master has written to since.
-/// Whatever is new is on disk when this returns.
+/// A store without the file has not belonged to a member before, so its terms start above its epochs. The same applies
+/// if a master has written to the store since. Any change of the state is on disk when this function returns.
 ///
 /// # Errors
-/// [`StateFileError`].
+/// Returns a [`StateFileError`] if the file is corrupt or cannot be read or written.
 pub fn open_state(
     disk: &dyn Disk,
     path: &Path,
@@ -112,7 +119,8 @@ pub fn open_state(
     };
     let newest = epochs.newest().map(|epoch| Term(epoch.number));
     let mut hard_state = initial_hard_state(saved.clone(), newest, config);
-    // Whoever had a leader has a byte of its term at least.
+    // A member that ever had a leader has at least one byte of that leader's term, so a log without epochs must have
+    // been emptied.
     let is_emptied = newest.is_none() && hard_state.membership.id.term > Term(0);
     let suspected_loss = if is_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) {
         Some(SuspectedLogLoss::Unknown)
@@ -120,7 +128,8 @@ pub fn open_state(
         suspected_loss
     };
     if hard_state.suspected_log_loss != Some(SuspectedLogLoss::Unknown) && suspected_loss.is_some() {
-        tracing::warn!(path = %path.display(), ?suspected_loss, "this member may lack what it has acknowledged: its vote counts only with everybody's until it has caught up");
+        tracing::warn!(path = %path.display(), ?suspected_loss, "this member may have lost acknowledged messages; until it has caught up, its vote counts only in a \
+             unanimous election");
         hard_state.suspected_log_loss = suspected_loss;
     }
     if saved.as_ref() != Some(&hard_state) {
@@ -132,7 +141,7 @@ pub fn open_state(
 fn initial_hard_state(saved: Option<HardState>, newest: Option<Term>, config: &Dledger) -> HardState {
     let is_used = |newest: &Term| saved.as_ref().is_none_or(|saved| saved.term < *newest);
     let first_term = newest.filter(is_used).map(|newest| Term(newest.0.saturating_add(TERM_GAP_AFTER_EPOCHS)));
-    // It may have been a member of this group before, with another disk.
+    // A member without a state file may have belonged to this group before, with another disk.
     let new = || HardState {
         membership: first_membership(config),
         suspected_log_loss: Some(SuspectedLogLoss::Unknown),
@@ -145,7 +154,7 @@ fn initial_hard_state(saved: Option<HardState>, newest: Option<Term>, config: &D
     hard_state
 }
 
-/// A member that only learns is told by the leader who belongs to the group.
+/// Returns the initial membership. A learner starts with an empty one and receives the membership from the leader.
 fn first_membership(config: &Dledger) -> Membership {
     match config.learners.contains(&config.me) {
         true => Membership::default(),
@@ -197,7 +206,7 @@ mod tests {
         check(None, Some(7), new(1_007));
         check(Some(saved(7, Some(1))), Some(7), saved(7, Some(1)));
         check(Some(saved(7, Some(1))), None, saved(7, Some(1)));
-        // A master has written to it since.
+        // A master has written to the store since the state was saved.
         check(Some(saved(7, Some(1))), Some(9), saved(1_009, None));
     }
 

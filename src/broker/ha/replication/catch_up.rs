@@ -1,45 +1,47 @@
-//! Whether a copy has what the broker has that it copies: only then that one may be stopped, or its disk replaced. Pure.
+//! Catch-up status of a replica. Its master may be stopped, or the master's disk replaced, only after the replica has
+//! caught up. Pure.
 //!
 //! ```text
-//!  a slave    asks its master every second how long its log is (asking.rs) --\
-//!  a member   hears from its leader what the group has committed -------------+--> CatchUp --> Copying --> /readyz, /brokers
-//!                                                     its own end, its link --/
+//!  a slave    polls its master's max offset every second (catch_up_task.rs) --\
+//!  a member   receives the commit offset from its DLedger leader --------------+--> CatchUp --> CatchUpStatus --> /readyz, /brokers
+//!                                       the local end offset and link state --/
 //! ```
 //!
-//! It has caught up as soon as it had all that the other one had when that was last known, with SYNC_FLUSH on its disk, and until it is
-//! too far behind (`haMaxGapNotInSync`) or does not follow one that lives. A new life has to catch up anew.
+//! A replica has caught up once it has everything that its upstream broker last reported. With SYNC_FLUSH, that data
+//! must be on disk. The status is lost when the replica falls too far behind (`haMaxGapNotInSync`) or has no link to an
+//! upstream broker that is alive. After a restart, the replica must catch up again.
 
 use crate::protocol::ids::PhysicalOffset;
 
 pub(crate) use super::catch_up_task::MasterOffsetPoller;
 
-/// The broker that is copied, as far as known.
+/// The last known state of the upstream broker, from which this one replicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UpstreamStatus {
-    /// It was not asked yet, or has not said yet how much there is.
+    /// The upstream broker has not been queried yet, or has not reported its end offset yet.
     #[default]
     Unknown,
-    /// It does not answer.
+    /// The upstream broker does not respond.
     Unreachable,
-    /// It lives, and what is to be copied ends there.
+    /// The upstream broker is alive, and the log to replicate ends at this offset.
     EndsAt(PhysicalOffset),
 }
 
-/// How far a copy is.
+/// The replication progress of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CatchUpStatus {
-    /// The end of what it has.
+    /// The end of the replica's log.
     pub end: PhysicalOffset,
-    /// What there is to have.
+    /// The last known state of the upstream broker.
     pub upstream: UpstreamStatus,
-    /// Whether bytes can come.
+    /// Whether the replication link is open.
     pub is_linked: bool,
-    /// Whether it has caught up.
+    /// Whether the replica has caught up.
     pub has_caught_up: bool,
 }
 
 impl CatchUpStatus {
-    /// Bytes that it lacks, as far as known.
+    /// Returns how many bytes the replica is behind, if known.
     #[must_use]
     pub fn lag_bytes(&self) -> Option<i64> {
         match self.upstream {
@@ -48,14 +50,14 @@ impl CatchUpStatus {
         }
     }
 
-    /// Whether it is to be waited for: the other one lives and has what this one lacks.
+    /// Returns whether the replica has yet to catch up with an upstream broker that is not known to be unreachable.
     #[must_use]
     pub fn is_catching_up(&self) -> bool {
         self.upstream != UpstreamStatus::Unreachable && !self.has_caught_up
     }
 }
 
-/// What a copy knows of itself and of whom it copies.
+/// Tracks whether a replica has caught up with its upstream broker.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
     upstream: UpstreamStatus,
@@ -67,7 +69,8 @@ impl CatchUp {
         self.upstream
     }
 
-    /// News of the other one. One that lives and is not followed may have what never comes here.
+    /// Records the state of the upstream broker. If that broker is alive but there is no link, it may have data that
+    /// never arrives, so the replica no longer counts as caught up.
     pub(crate) fn on_upstream_status(&mut self, upstream: UpstreamStatus, is_linked: bool) {
         self.upstream = upstream;
         if matches!(upstream, UpstreamStatus::EndsAt(_)) && !is_linked {
@@ -75,7 +78,8 @@ impl CatchUp {
         }
     }
 
-    /// How far it is now; `gap_max` is how far behind one that has caught up may fall.
+    /// Updates and returns the status. `max_gap` is how many bytes a replica may fall behind and still count as caught
+    /// up.
     pub(crate) fn update(&mut self, end: PhysicalOffset, is_linked: bool, max_gap: i64) -> CatchUpStatus {
         if let UpstreamStatus::EndsAt(upstream_end) = self.upstream
             && is_linked
@@ -91,7 +95,8 @@ impl CatchUp {
 mod tests {
     use super::*;
 
-    /// Whether it is waited for, after each step: what was heard if anything, the own end, and whether the link stands.
+    /// Checks `is_catching_up` after each step. A step consists of the reported upstream status (if any), the local end
+    /// offset, whether the link is open, and the expected result.
     fn check(steps: &[(Option<UpstreamStatus>, i64, bool, bool)]) {
         let mut catch_up = CatchUp::default();
         for (number, &(reported, end, is_linked, is_catching_up)) in steps.iter().enumerate() {
@@ -128,7 +133,8 @@ mod tests {
             (ends_at(50), 0, false, true),
             (ends_at(50), 50, true, false),
         ]);
-        // It went: nothing changes. It is back and not followed, even with nothing: what is here may be the only copy.
+        // Nothing changes when the master goes down. When it returns without a link, the replica is not caught up, even
+        // if the master is empty: the replica may hold the only copy of the data.
         check(&[
             (ends_at(50), 50, true, false),
             (None, 50, false, false),

@@ -1,4 +1,4 @@
-//! The task of a slave that asks its master how long its log is.
+//! The task with which a slave polls the max offset of its master's commit log.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json;
 use crate::remoting::Client;
 
-/// The pause between two questions.
+/// The pause between two queries.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A master that takes longer counts as away.
+/// A master that takes longer than this to respond counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Asks the master of one slave until the slave's actor ends.
+/// Polls the master of one slave until the slave's actor ends.
 pub(crate) struct MasterOffsetPoller {
     client: Client,
     upstream: watch::Receiver<Upstream>,
@@ -50,14 +50,14 @@ impl MasterOffsetPoller {
         }
     }
 
-    /// Ends when nobody will know a master any more.
+    /// Polls the current master. Returns when the sender of master addresses is dropped.
     async fn poll_loop(&mut self) {
         loop {
             let master =
                 self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
             let pause = if let Some(master) = master {
                 let status = query_master(&self.client, &master).await;
-                // An error says that the slave has ended.
+                // Sending fails only if the slave's actor has ended.
                 let _ended = self.results.send(Inbound::Event(Event::MasterStatus(status))).await;
                 POLL_INTERVAL
             } else {
@@ -75,7 +75,7 @@ async fn query_master(client: &Client, master: &str) -> UpstreamStatus {
     let call = |code| client.call(master, Command { code, ..Command::default() }, RESPONSE_TIMEOUT);
     let end = match call(request::GET_BROKER_HA_STATUS).await {
         Ok(response) if response.code == response::SUCCESS => max_offset_from_ha_status(&response),
-        // Masters before 5.0 do not know that question; this one costs more.
+        // Masters older than 5.0 do not support GET_BROKER_HA_STATUS, so fall back to this more expensive request.
         Ok(_) => match call(request::GET_BROKER_RUNTIME_INFO).await {
             Ok(response) => max_offset_from_runtime_info(&response),
             Err(_) => None,
@@ -85,7 +85,7 @@ async fn query_master(client: &Client, master: &str) -> UpstreamStatus {
     end.map_or(UpstreamStatus::Unreachable, UpstreamStatus::EndsAt)
 }
 
-/// None when it is a slave's.
+/// Returns the master's max offset, or `None` if the response is invalid or comes from a slave.
 fn max_offset_from_ha_status(response: &Command) -> Option<PhysicalOffset> {
     let status = json::from_java::<HaRuntimeInfo>(&response.body.to_bytes()).ok()?;
     status.master.then_some(PhysicalOffset(status.master_commit_log_max_offset))

@@ -1,12 +1,14 @@
-//! Whether a slave has a copy of the log that this master has not: then it is not ready, and nobody replaces the slave's disk next.
+//! Detection of slaves that have commit log data that their master lacks. Such a master is not ready, so that an
+//! operator does not go on to replace the slave's disk.
 //!
 //! ```text
-//! a slave greets again and again and does not follow --------------------------> stands apart, until it follows
-//! the log began with nothing, and NameServers name others of this name --------> held back until each of them has come, or is gone
+//! a slave repeats its handshake and never replicates ------------------------> diverged, until the slave replicates
+//! the master started empty, and NameServers report others of its name -------> not ready until each has connected or is gone
 //! ```
 //!
-//! A master that began with nothing and of whose name there is nobody else is ready at once; no start waits for an answer of a slave. So is one whose only
-//! NameServer is its own and begins with it: whether that has heard of a slave yet is chance.
+//! A master that starts empty and is the only broker of its name is ready at once, so no startup waits for a slave's
+//! response. The same holds for a master whose only NameServer runs in its own container and starts with it, because it
+//! is a matter of timing whether that NameServer knows of a slave yet.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +16,31 @@ use crate::broker::ha::member_group::Members;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 use crate::replication::progress::{Progress, Replica};
 
-/// A slave that has greeted so often and does not follow will not.
+/// A slave that has not started to replicate after this many handshakes counts as diverged.
 const HANDSHAKES_MAX: u32 = 3;
 
-/// The copies that others of a master's name may have.
+/// Tracks the other brokers of a master's name that may have data that the master lacks.
 #[derive(Debug, Default)]
 pub struct DivergenceDetector {
-    /// Those that have greeted since they last followed.
+    /// The handshakes of each slave since it last replicated.
     handshakes: BTreeMap<BrokerId, Handshakes>,
-    /// Of a master that began with nothing: those that NameServers name and that have not come yet. None when that is settled.
+    /// For a master that started empty, the members reported by the NameServers that have not connected yet. `None`
+    /// once there is nothing to wait for.
     awaited: Option<BTreeMap<BrokerId, String>>,
 }
 
 #[derive(Debug, Default)]
 struct Handshakes {
     count: u32,
-    /// Nobody has to wait for what it has: it is nothing more, or it is known that it does not follow.
+    /// Whether the master can stop waiting for this slave: its log is no longer than the master's, or it is known to
+    /// have diverged.
     is_resolved: bool,
-    /// What to say of one that has another log, or more of it.
+    /// The message for operators, if the slave has a different or longer log.
     divergence_reason: Option<String>,
 }
 
-/// Whether a link is that of the member at this address. A Java slave does not say who it is, only where.
+/// Returns whether a link belongs to the member with this id and address. A Java slave sends no id, so it is matched by
+/// host.
 pub(crate) fn is_link_of(replica: Replica, member: BrokerId, address: &str) -> bool {
     match replica {
         Replica::Broker(id) | Replica::Learner(id) => id == member,
@@ -48,15 +53,16 @@ impl DivergenceDetector {
         DivergenceDetector { handshakes: BTreeMap::new(), awaited: started_empty.then(BTreeMap::new) }
     }
 
-    /// Why this master is held back.
+    /// Returns why this master is not ready yet, if it still waits for a member.
     pub(super) fn waiting_reason(&self) -> Option<String> {
         let (id, address) = self.awaited.iter().flatten().next()?;
         Some(format!(
-            "began with nothing, and broker {id} at {address}, which the NameServers name, may have an older copy: it has not come yet"
+            "started with an empty commit log and waits for broker {id} at {address}, which is registered with the \
+             NameServers and may have older messages, but has not connected yet"
         ))
     }
 
-    /// A slave that follows has nothing that is not here.
+    /// Records that a slave is replicating, which proves that it has nothing that this master lacks.
     pub(super) fn on_following(&mut self, replica: Replica) {
         if let Replica::Broker(slave) = replica {
             self.handshakes.remove(&slave);
@@ -73,26 +79,27 @@ impl DivergenceDetector {
         }
     }
 
-    /// Whether this master started empty and still waits for the other brokers of its name.
+    /// Returns whether this master started empty and still waits for the other brokers of its name.
     pub(super) fn expects_others(&self) -> bool {
         self.awaited.is_some()
     }
 
-    /// Why a slave's commit log has diverged from this master's, if one has.
+    /// Returns why a slave's commit log has diverged from this master's, if one has.
     pub(super) fn divergence_reason(&self) -> Option<String> {
         self.handshakes.values().find_map(|handshakes| handshakes.divergence_reason.clone())
     }
 
-    /// Records a handshake of a slave whose commit log ends at `end`. The local one ends at `own`.
+    /// Records a handshake of a slave whose commit log ends at `end`. The local one ends at `local_end`.
     pub(super) fn on_handshake(&mut self, slave: BrokerId, end: PhysicalOffset, local_end: PhysicalOffset) {
         let handshakes = self.handshakes.entry(slave).or_default();
         handshakes.count += 1;
         handshakes.is_resolved = end <= local_end || handshakes.count >= HANDSHAKES_MAX;
         if handshakes.divergence_reason.is_none() && handshakes.count >= HANDSHAKES_MAX {
             handshakes.divergence_reason = Some(format!(
-                "broker {slave} copies nothing of this master, whose log goes on to {local_end}: it has another log, or more of it. Its own log says \
-                 what is missing here. To settle which copy counts, touch give-way in the storePathRootDir of the other one and restart that \
-                 broker. If broker {slave} is gone for good, restart this master"
+                "broker {slave} does not replicate from this master, whose commit log ends at {local_end}: its \
+                 commit log is different or longer. Its log output says what this master lacks. Decide which \
+                 broker's data to keep, then touch give-way in the storePathRootDir of the other one and restart \
+                 that broker. If broker {slave} is permanently gone, restart this master"
             ));
         }
         if handshakes.is_resolved {

@@ -8,33 +8,33 @@ use crate::replication::leader_task::Traffic;
 use crate::replication::progress::{Progress, Replica, Session, SessionId};
 use crate::replication::rate::Rate;
 
-/// The other members of a broker's group.
+/// The state of the replication links to the other members of a broker's group.
 #[derive(Debug, Default)]
 pub struct ReplicationLinks {
-    /// What followers had whose links are gone.
+    /// The last acknowledged offset of each follower whose link has closed.
     pub disconnected: BTreeMap<Replica, PhysicalOffset>,
-    /// What their links carry.
+    /// The traffic statistics of each follower's link.
     pub traffic: BTreeMap<SessionId, Arc<Traffic>>,
-    /// The leader this broker follows now.
+    /// The leader from which this broker currently replicates.
     pub following: Option<String>,
-    /// When the leader last sent something, and when the link was last made.
+    /// When the leader last sent something or the link was last established.
     pub last_contact: Millis,
-    /// Counts what was heard of leaders, so that it can be told whether anything came since.
+    /// The number of contacts with leaders. Comparing two values shows whether anything arrived in between.
     pub contact_count: u64,
-    /// Whether the leader's log and this one are known to be one.
+    /// Whether the local log is known to match the leader's.
     pub logs_match: bool,
-    /// Why nothing is copied of the master, or by a slave of this one.
+    /// Why this slave does not replicate from its master, or why a slave does not replicate from this master.
     pub divergence_reason: Option<String>,
-    /// What `mqadmin resetMasterFlushOffset` has set.
+    /// The offset set by `mqadmin resetMasterFlushOffset`.
     pub master_flushed: PhysicalOffset,
-    /// What the leader sends.
+    /// The rate of bytes received from the leader.
     pub rate: Rate,
-    /// The broker is to stop, and waits for followers no longer than that.
+    /// The time until which a broker that is shutting down waits for its followers.
     pub shutdown_deadline: Option<Moment>,
 }
 
 impl ReplicationLinks {
-    /// A link is gone.
+    /// Records that a follower's link has closed.
     pub(super) fn on_closed(&mut self, session: SessionId, progress: &mut Progress) {
         self.traffic.remove(&session);
         if let Some(Session { replica, acknowledged, .. }) = progress.on_closed(session) {
@@ -42,7 +42,8 @@ impl ReplicationLinks {
         }
     }
 
-    /// A follower is there. A Java slave is known by its host only: one that comes from another host takes the place of one that is gone.
+    /// Records that a follower has connected. A Java slave is identified only by its host, so one that connects from a
+    /// new host replaces a disconnected one.
     pub(crate) fn on_opened(&mut self, replica: Replica) {
         if self.disconnected.remove(&replica).is_none()
             && let Replica::Host(_) = replica

@@ -22,7 +22,7 @@ mod tests;
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::command::Command;
 
-/// What the replication state asks the broker to do.
+/// An action that the replication state asks the broker to perform.
 #[derive(Debug)]
 pub(crate) enum ReplicationEffect {
     /// Send this query about the max offsets of queues to the broker whose commit log is replicated.

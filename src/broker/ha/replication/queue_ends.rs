@@ -1,16 +1,19 @@
-//! Where the queues end whose messages have expired before a copy of a log begins. Pure.
+//! Fetching of queue ends: the max offsets of queues whose messages expired before a replica began to replicate. Pure.
 //!
 //! ```text
-//! bytes for an empty log, not from its beginning --copying.rs--> refused, asked for --> whom the log comes from
-//!                      ^                                                                        |
-//!                      '-- the link comes again, and is let in -- on disk <-- store.learn_ends <-'
+//! append to an empty log at a nonzero offset --handler/slave.rs--> refused, queue ends requested --> upstream broker
+//!                       ^                                                                                  |
+//!                       '-- the link reconnects and is accepted <-- saved on disk <-- AdoptQueueEnds <-----'
 //! ```
 //!
-//! Without them a quiet queue would count from 0 once this broker leads, and groups that stand further on would get none of its messages. A broker
-//! of ours says all of them at once. A Java master is asked for its topics and for the end of each queue. What the log itself says wins.
+//! Without the queue ends, an idle queue would restart at offset 0 once this broker leads, and consumer groups with
+//! higher offsets would miss its messages. An mqcontainer broker returns all queue ends in one response. A Java master
+//! is queried for its topics and then for the max offset of each queue. Offsets found in the log itself take
+//! precedence.
 //!
-//! Invariant: a member of a DLedger group has no byte of a log that begins late before it has them. A slave waits [`WAIT_TIMEOUT_MILLIS`] for a master that
-//! cannot be asked, because a copy with wrong numbers is better than none; it goes on asking, in later lives too.
+//! Invariant: a DLedger member accepts no data of a log that starts at a nonzero offset before it has the queue ends. A
+//! slave waits only [`WAIT_TIMEOUT_MILLIS`] for a master that cannot be queried, because a replica with wrong queue
+//! offsets is better than none. It keeps querying afterwards, even after a restart.
 
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::body::stats::KvTable;
@@ -26,35 +29,36 @@ use super::ReplicationEffect;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::effects::Effects;
 
-/// A slave copies a log that begins late after this long without them.
+/// After this time, a slave accepts a log that starts at a nonzero offset even without the queue ends.
 const WAIT_TIMEOUT_MILLIS: i64 = 30_000;
-/// The pause after a question that was in vain, and before one that has to be asked again.
+/// The delay after a failed query, and before a completed fetch is repeated.
 const RETRY_MILLIS: i64 = 1_000;
 
-/// What a copy knows of its need for them.
+/// Tracks whether a replica needs the queue ends, and fetches them.
 #[derive(Debug, Default)]
 pub(crate) struct QueueEndsFetcher {
-    /// Since when a log waits for them.
+    /// Since when replication has been waiting for the queue ends.
     waiting_since: Option<Moment>,
     is_needed: bool,
     is_query_in_flight: bool,
-    /// The answer that is under way speaks of another log.
+    /// Whether the query in flight refers to another log than the one now being replicated.
     is_outdated: bool,
     next_query_at: Moment,
     stage: FetchStage,
 }
 
-/// What is asked for next.
+/// The next request of a fetch.
 #[derive(Debug, Default)]
 enum FetchStage {
-    /// All of them, of a broker of ours.
+    /// All queue ends at once, which only an mqcontainer broker supports.
     #[default]
     All,
-    /// How far the log of a Java master is.
+    /// The dispatched commit log offset of a Java master.
     Position,
-    /// Its topics.
+    /// The topics of a Java master.
     Topics { position: i64 },
-    /// The end of the last queue of the last topic. Each topic has so many queues that were not asked for yet.
+    /// The max offset of the last remaining queue of the last topic in `topics`. Each topic is listed with its number
+    /// of queues that have not been queried yet.
     Queue { topics: Vec<(String, i32)>, ends: QueueEnds },
 }
 
@@ -63,7 +67,7 @@ impl FetchStage {
         let code = match self {
             FetchStage::All => own::QUEUE_ENDS,
             FetchStage::Position => request::GET_BROKER_RUNTIME_INFO,
-            // Without a page: all of them.
+            // Without paging fields, the request returns all topics.
             FetchStage::Topics { .. } => request::GET_ALL_TOPIC_CONFIG,
             FetchStage::Queue { .. } => request::GET_MAX_OFFSET,
         };
@@ -76,7 +80,7 @@ impl FetchStage {
         command
     }
 
-    /// Goes on with the answer; the ends when that was the last one.
+    /// Advances to the next stage with this response. Returns the queue ends if it was the last response.
     fn on_response(&mut self, response: &Command) -> Result<Option<QueueEnds>, String> {
         let is_java = matches!(self, FetchStage::All) && response.code == response::REQUEST_CODE_NOT_SUPPORTED;
         if response.code != response::SUCCESS && !is_java {
@@ -90,7 +94,7 @@ impl FetchStage {
             FetchStage::Position => {
                 let KvTable { table } = json::from_java(&body).map_err(to_message)?;
                 let number = |name| table.get(name).and_then(|value: &String| value.parse::<i64>().ok());
-                let end = number("commitLogMaxOffset").ok_or("it does not say where its log ends")?;
+                let end = number("commitLogMaxOffset").ok_or("the response has no commitLogMaxOffset")?;
                 FetchStage::Topics { position: end - number("dispatchBehindBytes").unwrap_or(0).max(0) }
             }
             FetchStage::Topics { position } => {
@@ -122,8 +126,9 @@ impl FetchStage {
 }
 
 impl QueueEndsFetcher {
-    /// Whether a log may begin at `at`, when `known` is how far that of its leader had gone when it said where its queues end: what comes
-    /// from `at` on counts itself.
+    /// Returns whether an empty log may start at `at`. `known_position` is the leader's log position when it reported
+    /// its queue ends. It must not be before `at`, because only the messages from `at` on are replicated with their own
+    /// queue offsets.
     pub(super) fn has_ends_for(
         &self,
         turn: &Turn,
@@ -136,7 +141,8 @@ impl QueueEndsFetcher {
             || !in_dledger && waited >= WAIT_TIMEOUT_MILLIS
     }
 
-    /// A log is to begin late, at `at`.
+    /// Records that the empty log is about to start at the nonzero offset `at`, and schedules a fetch if the known
+    /// queue ends are missing or too old.
     pub(super) fn require_ends(
         &mut self,
         turn: &Turn,
@@ -152,16 +158,19 @@ impl QueueEndsFetcher {
             self.waiting_since = Some(now);
         } else if self.has_ends_for(turn, at, known_position, in_dledger) {
             tracing::warn!(broker = %turn.identity, %at,
-                "the log begins although the master does not say where its queues end: should this broker become the master before it does, quiet queues count from 0");
+                "starting replication although the master has not reported the max offsets of its queues; if this \
+                 broker becomes master before it does, idle queues restart at offset 0");
         }
     }
 
-    /// The log has begun without them in an earlier life, or its own early files have expired, which cannot be told apart.
+    /// Schedules a fetch at startup. Either an earlier incarnation started the log without the queue ends, or the log's
+    /// oldest files have expired. The two cases cannot be distinguished.
     pub(crate) fn mark_missing(&mut self) {
         self.is_needed = true;
     }
 
-    /// The log takes these epochs over. While it is empty, other ones than before may be those of another log, whose queues end elsewhere.
+    /// Discards the known queue ends if an empty log adopts different epochs. These may belong to another log, whose
+    /// queues end at other offsets.
     pub(super) fn on_epochs_adopted(
         &mut self,
         turn: &Turn,
@@ -175,7 +184,7 @@ impl QueueEndsFetcher {
         }
     }
 
-    /// Asks whom the log comes from.
+    /// Sends the next query to the upstream broker, if one is due.
     pub(crate) fn query_if_due(&mut self, turn: &Turn, effects: &mut dyn Effects<ReplicationEffect>) {
         if self.next_deadline().is_some_and(|at| at <= turn.time.steady) {
             self.is_query_in_flight = true;
@@ -183,12 +192,12 @@ impl QueueEndsFetcher {
         }
     }
 
-    /// When there is something to ask.
+    /// Returns when the next query is due.
     pub(crate) fn next_deadline(&self) -> Option<Moment> {
         (self.is_needed && !self.is_query_in_flight).then_some(self.next_query_at)
     }
 
-    /// It has answered, or not.
+    /// Handles the response to a query, or its failure.
     pub(crate) fn on_response(
         &mut self,
         turn: &Turn,
@@ -197,18 +206,19 @@ impl QueueEndsFetcher {
     ) {
         self.is_query_in_flight = false;
         let is_outdated = std::mem::take(&mut self.is_outdated);
-        let response = if is_outdated { Err("another log is copied now".to_owned()) } else { response };
+        let response =
+            if is_outdated { Err("a different commit log is being replicated now".to_owned()) } else { response };
         match response.and_then(|response| self.stage.on_response(&response)) {
             Ok(None) => {}
             Ok(Some(ends)) => {
                 tracing::info!(broker = %turn.identity, topics = ends.ends.len(), position = ends.position,
-                    "knows where the queues end whose log it does not get");
+                    "fetched the max offsets of queues whose messages are too old to be replicated");
                 self.is_needed = false;
                 self.next_query_at = turn.time.steady.plus(RETRY_MILLIS);
                 effects.push(ReplicationEffect::LearnEnds(ends));
             }
             Err(reason) => {
-                tracing::debug!(broker = %turn.identity, reason, "does not know where the queues end");
+                tracing::debug!(broker = %turn.identity, reason, "cannot fetch the max offsets of queues; retrying");
                 self.stage = FetchStage::All;
                 self.next_query_at = turn.time.steady.plus(RETRY_MILLIS);
             }
@@ -227,7 +237,7 @@ mod tests {
 
     const LOG_START: PhysicalOffset = PhysicalOffset(500);
 
-    /// What it asks for now.
+    /// Returns the request that the broker now sends upstream, if any.
     fn take_request(bench: &mut Bench) -> Option<Command> {
         bench.pass(0);
         let index = bench.outside.iter().position(|action| matches!(action, Action::CallUpstream { .. }))?;
@@ -235,7 +245,7 @@ mod tests {
         Some(command)
     }
 
-    /// Its question is answered; what the store is to know then.
+    /// Completes the pending query, and returns the queue ends that the broker passes to the store.
     fn response(bench: &mut Bench, response: Result<Command, &str>) -> Option<QueueEnds> {
         let (response, mut actions) = (response.map_err(str::to_owned), Vec::new());
         bench.machine.core.handle(
@@ -256,11 +266,11 @@ mod tests {
     #[test]
     fn a_slave_fetches_queue_ends_before_a_nonzero_start_and_stops_waiting_after_a_timeout() {
         let mut bench = slave();
-        assert_eq!(take_request(&mut bench), None, "as long as no log begins late");
+        assert_eq!(take_request(&mut bench), None, "no query until a log starts at a nonzero offset");
         let now = bench.now.steady;
         bench.machine.core.ha.queue_ends.require_ends(&bench.machine.core.turn, now, LOG_START, None, false);
         assert_eq!(take_request(&mut bench).map(|command| command.code), Some(own::QUEUE_ENDS));
-        assert_eq!(take_request(&mut bench), None, "one question at a time");
+        assert_eq!(take_request(&mut bench), None, "only one query is in flight");
         response(&mut bench, Err("refused"));
         assert_eq!(take_request(&mut bench), None);
         bench.pass(RETRY_MILLIS);
@@ -271,12 +281,12 @@ mod tests {
         bench.pass(WAIT_TIMEOUT_MILLIS);
         assert!(bench.machine.core.ha.queue_ends.has_ends_for(&bench.machine.core.turn, LOG_START, None, false));
 
-        // Its next life has the log, and asks on.
+        // After a restart, the slave has the log and keeps querying.
         let mut restarted = slave();
         restarted.machine.core.ha.queue_ends.mark_missing();
         assert_eq!(take_request(&mut restarted).map(|command| command.code), Some(own::QUEUE_ENDS));
 
-        // Asked when the master had less than what has gone since.
+        // Queue ends that were reported before the master's log reached `LOG_START` are too old.
         let known = |known: i64| Some(PhysicalOffset(known));
         bench.machine.core.ha.queue_ends.require_ends(&bench.machine.core.turn, now, LOG_START, known(500), false);
         assert_eq!(
@@ -305,7 +315,7 @@ mod tests {
         exchange(&mut bench, request::GET_BROKER_RUNTIME_INFO, &[], info);
         let topics = r#"{"topicConfigTable":{"T":{"readQueueNums":2,"writeQueueNums":1},"U":{"readQueueNums":0,"writeQueueNums":1}}}"#;
         exchange(&mut bench, request::GET_ALL_TOPIC_CONFIG, &[], topics);
-        // Of U, then the second and the first one of T.
+        // The responses are for U's queue, then for T's queues 1 and 0.
         let learned = ["0", "40", "7"].map(|end| exchange(&mut bench, request::GET_MAX_OFFSET, &[("offset", end)], ""));
         let ends = BTreeMap::from([("T".to_owned(), BTreeMap::from([(0, 7), (1, 40)]))]);
         assert_eq!(learned, [None, None, Some(QueueEnds { ends, position: 800 })]);

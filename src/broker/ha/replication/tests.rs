@@ -1,4 +1,4 @@
-//! What a producer is told of copies, and what operators are.
+//! Tests of how replication affects send responses, and of the replication status shown to operators.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ fn end(bench: &Bench) -> PhysicalOffset {
     bench.machine.core.turn.view.log_range().1
 }
 
-/// A link of a follower opens; it begins with the log as it is.
+/// Opens the link of a follower that already has the whole log.
 fn open_link(bench: &mut Bench, session: u64, broker: i64) {
     let end = end(bench);
     let info = Session {
@@ -60,7 +60,7 @@ fn a_send_waits_for_the_configured_number_of_replicas() {
     assert_eq!((code(&mut bench, waiting_send), code(&mut bench, no_wait_send)), (None, Some(0)));
     report_offset(&mut bench, 1, log_end);
     assert_eq!(code(&mut bench, waiting_send), None);
-    // The same follower by another link is no third copy.
+    // A second link of the same follower does not count as a third replica.
     open_link(&mut bench, 3, 1);
     report_offset(&mut bench, 3, log_end);
     assert_eq!(code(&mut bench, waiting_send), None);
@@ -80,7 +80,7 @@ fn a_slave_timeout_leaves_the_message_stored_and_visible() {
     assert_eq!((code(&mut bench, late), code(&mut bench, later)), (Some(12), None));
     assert_eq!(bench.machine.core.turn.view.queue_range("t", crate::protocol::ids::QueueId(0)).max.0, 2);
     open_link(&mut bench, 1, 1);
-    assert_eq!(code(&mut bench, later), Some(0), "a slow one does not hold up those behind it");
+    assert_eq!(code(&mut bench, later), Some(0), "a send that timed out does not block later sends");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn ha_status_and_metrics_report_slave_progress() {
     assert_eq!((snapshot.replicas_in_sync, snapshot.replica_lags), (1, [("1".to_owned(), 0)].into()));
 }
 
-/// Followers that there should be, and the lag of each.
+/// Returns the expected number of followers and the lag of each.
 fn replica_lags(bench: &mut Bench) -> (usize, Vec<(String, i64)>) {
     let snapshot = bench.snapshot();
     (snapshot.replicas_expected, snapshot.replica_lags.into_iter().collect())
@@ -133,7 +133,7 @@ fn replica_lags(bench: &mut Bench) -> (usize, Vec<(String, i64)>) {
 #[test]
 fn the_lag_of_a_disconnected_follower_keeps_growing() {
     let mut bench = master("");
-    assert_eq!(replica_lags(&mut bench), (2, vec![]), "as totalReplicas says");
+    assert_eq!(replica_lags(&mut bench), (2, vec![]), "the expected number comes from totalReplicas");
     open_link(&mut bench, 1, 1);
     let initial_end = end(&bench);
     bench.event(Event::Replication(LinkEvent::Closed { session: SessionId(1) }));

@@ -1,4 +1,4 @@
-//! What to ask the master for, and when: pure.
+//! The schedule of slave metadata sync: which table to request from the master, and when. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,29 +20,29 @@ use crate::protocol::headers::topic_admin::{AllTopicConfigRequest, AllTopicConfi
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json;
 
-/// A table is asked for again after this long.
+/// The base interval at which a table is polled.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Bytes of an answer that make the pause a second longer.
+/// Each multiple of this response size adds one second to the poll interval.
 const BYTES_PER_PAUSE_SECOND: usize = 64 << 10;
-/// The longest pause; Java's period.
+/// The longest poll interval, which equals Java's fixed interval.
 const PERIOD_MAX: Duration = Duration::from_secs(60);
-/// After a failure, the longest pause.
+/// The longest backoff after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// Entries of a page (Java: `splitMetadataSize`).
+/// The number of entries per page (Java: `splitMetadataSize`).
 const PAGE_SIZE: i32 = 2_000;
-/// A table that changes between its pages this often is left for the next time.
+/// If a table changes between its pages more often than this, the fetch fails and is retried later.
 const RESTARTS_MAX: u32 = 8;
 
-/// One of the tables.
+/// A metadata table that a slave fetches from its master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Table {
-    /// 21.
+    /// Fetched with GET_ALL_TOPIC_CONFIG (21).
     Topics,
-    /// 201.
+    /// Fetched with GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201).
     Groups,
-    /// 43.
+    /// Fetched with GET_ALL_CONSUMER_OFFSET (43).
     ConsumerOffsets,
-    /// 45.
+    /// Fetched with GET_ALL_DELAY_OFFSET (45).
     DelayOffsets,
 }
 
@@ -50,38 +50,38 @@ impl Table {
     pub(super) const ALL: [Table; 4] = [Table::Topics, Table::Groups, Table::ConsumerOffsets, Table::DelayOffsets];
 }
 
-/// A whole table of the master.
+/// A complete table fetched from the master.
 #[derive(Debug)]
 pub enum Fetched {
-    /// All topics; static topics are not copied.
+    /// All topics. Static topic mappings are not synced.
     Topics(TopicConfigTable),
-    /// All groups.
+    /// All consumer groups.
     Groups(SubscriptionGroupTable),
-    /// Offsets of all groups.
+    /// The consumer offsets of all groups.
     ConsumerOffsets(Box<ConsumerOffsets>),
-    /// `delayOffset.json` of the master.
+    /// The content of the master's `delayOffset.json`.
     DelayOffsets(Vec<u8>),
-    /// Which groups pop.
+    /// The message request modes (pull or POP) of the consumer groups.
     RequestModes(crate::protocol::body::assignment::MessageRequestModeTable),
 }
 
-/// What an answer led to.
+/// The outcome of handling a response from the master.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// More is to be asked for, now or later.
+    /// There is nothing to adopt yet. The next request follows when it is due.
     Continue,
-    /// The table is here and differs, or may differ, from the last one.
+    /// A complete table has arrived, which differs or may differ from the previous one.
     Fetched(Fetched),
-    /// It did not work.
+    /// The fetch failed.
     Failed {
-        /// Why.
+        /// The reason for the failure.
         reason: String,
-        /// Whether it worked before.
+        /// Whether this is the first of a series of consecutive failures.
         is_first_failure: bool,
     },
 }
 
-/// Asks for one table at a time.
+/// Schedules the requests to one master. Only one table is requested at a time.
 #[derive(Debug)]
 pub(super) struct SyncPlan {
     progress: BTreeMap<Table, TableProgress>,
@@ -91,16 +91,16 @@ pub(super) struct SyncPlan {
 #[derive(Debug, Default)]
 struct TableProgress {
     due: Duration,
-    /// When it was last here, and how long the answer was.
+    /// When the table was last fetched. `bytes` is the size of those responses.
     fetched_at: Duration,
     bytes: usize,
     failures: u32,
-    /// The version that was fetched last, for tables that are asked for by pages.
+    /// The version that was fetched last, for tables that are fetched in pages.
     version: Option<DataVersion>,
     pages: Pages,
 }
 
-/// The part of a table that is here.
+/// The pages of a table that have arrived so far.
 #[derive(Debug, Default)]
 struct Pages {
     topics: TopicConfigTable,
@@ -123,18 +123,18 @@ impl Pages {
 }
 
 impl SyncPlan {
-    /// A master was found, or is another one: everything is asked for from the start.
+    /// Creates the plan for a newly found master. All tables are due at once.
     pub(super) fn new(own_id: BrokerId, now: Duration) -> SyncPlan {
         let progress = |table| (table, TableProgress { due: now, ..TableProgress::default() });
         SyncPlan { progress: Table::ALL.map(progress).into(), watch: TableWatch::new(own_id, now) }
     }
 
-    /// The question which tables have changed, when it is due.
+    /// Returns the watch request, which asks which tables have changed, if it is due.
     pub(super) fn watch(&self, now: Duration) -> Option<Command> {
         self.watch.due().is_some_and(|due| due <= now).then(|| self.watch.request())
     }
 
-    /// Its answer, or none.
+    /// Handles the response to a watch request, or `None` if it failed.
     pub(super) fn on_watch_response(&mut self, now: Duration, response: Option<Command>) {
         let was_active = self.watch.is_active();
         if response
@@ -147,7 +147,8 @@ impl SyncPlan {
             let Some(progress) = self.progress.get_mut(&table) else { continue };
             let due = match table {
                 Table::Topics | Table::Groups => now,
-                // They change all the time: the longer the answer, the later.
+                // Offsets change constantly, so their fetches are rate-limited. The larger the response, the longer the
+                // pause.
                 Table::ConsumerOffsets | Table::DelayOffsets => {
                     now.max(progress.fetched_at + poll_interval(progress.bytes) / 10)
                 }
@@ -161,7 +162,8 @@ impl SyncPlan {
         }
     }
 
-    /// The slave has acted for its master, and dropped the offsets that came meanwhile.
+    /// Makes the offset tables due at once, because the slave discarded the offsets that it fetched while it was the
+    /// acting master.
     pub(super) fn on_stopped_acting(&mut self, now: Duration) {
         for table in [Table::ConsumerOffsets, Table::DelayOffsets] {
             if let Some(progress) = self.progress.get_mut(&table) {
@@ -170,24 +172,25 @@ impl SyncPlan {
         }
     }
 
-    /// What to ask for now; the answer is given to [`SyncPlan::on_response`] before the next question.
+    /// Returns the table request that is due, if any. Its result must be passed to [`SyncPlan::on_response`] before the
+    /// next call.
     pub(super) fn next_request(&self, now: Duration) -> Option<(Table, Command)> {
         let due = self.progress.iter().find(|(_, progress)| progress.due <= now);
         due.map(|(table, progress)| (*table, build_request(*table, &progress.pages)))
     }
 
-    /// When there is something to ask for.
+    /// Returns when the next table request or watch request is due.
     pub(super) fn next_due(&self) -> Duration {
         let tables = self.progress.values().map(|progress| progress.due);
         tables.chain(self.watch.due()).min().unwrap_or_default()
     }
 
-    /// When there is a table to ask for.
+    /// Returns when the next table request is due.
     pub(super) fn next_table_due(&self) -> Duration {
         self.progress.values().map(|progress| progress.due).min().unwrap_or_default()
     }
 
-    /// The answer of the master, or why there is none.
+    /// Handles the master's response to a table request, or its failure.
     pub(super) fn on_response(&mut self, now: Duration, table: Table, response: Result<Command, String>) -> Outcome {
         let Some(progress) = self.progress.get_mut(&table) else { return Outcome::Continue };
         let result = response.and_then(|response| match response.code {
@@ -218,7 +221,7 @@ impl SyncPlan {
 enum PageResult {
     /// There are more pages.
     More,
-    /// That was all; nothing when it is what was fetched before.
+    /// The table is complete. `None` means that it has not changed since the last fetch.
     Complete(Option<Fetched>),
 }
 
@@ -255,7 +258,8 @@ impl TableProgress {
         }
     }
 
-    /// A page of another version than those before it begins the table anew: the master starts with the first entry then.
+    /// Discards the pages received so far if the new page has another version. In that case the master has started
+    /// again from the first entry.
     fn restart_if_changed(&mut self, table: Table, version: DataVersion) -> Result<(), String> {
         if self.pages.len(table) == 0 || self.pages.version(table) == version {
             return Ok(());
@@ -268,15 +272,15 @@ impl TableProgress {
         Ok(())
     }
 
-    /// Whether a page was the last one: masters before 5.3 do not say how many entries there are and send all at once.
+    /// Checks whether the table is complete. Masters older than 5.3 report no total and send all entries at once.
     fn check_complete(&mut self, table: Table, total: Option<i32>, limit: usize) -> Result<PageResult, String> {
         let (received, version) = (self.pages.len(table), self.pages.version(table));
         let total = total.map_or(received, |total| usize::try_from(total).unwrap_or(0));
         if received == 0 {
-            return Err("the answer is empty".to_owned());
+            return Err("the response is empty".to_owned());
         }
         if total > limit {
-            return Err(format!("the table has {total} entries, more than {limit} are not taken"));
+            return Err(format!("the table has {total} entries, more than the limit of {limit}"));
         }
         if self.version == Some(version) {
             return Ok(PageResult::Complete(None));
@@ -292,7 +296,8 @@ impl TableProgress {
     }
 }
 
-/// Java's client sends the version of the first page with each further one; the first one asks for one entry only.
+/// Builds the request for the next page of a table. The first request asks for one entry only, to probe the version. As
+/// in the Java client, each later request carries the version of the first page.
 fn build_request(table: Table, pages: &Pages) -> Command {
     let code = match table {
         Table::Topics => request::GET_ALL_TOPIC_CONFIG,

@@ -1,4 +1,4 @@
-//! The task of a slave that follows its master.
+//! The task with which a slave fetches metadata from its master.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,19 +21,19 @@ use crate::protocol::json;
 use crate::remoting::Client;
 use crate::replication::sender::LogState;
 
-/// How long the master may take for one answer (Java: 3 s for offsets, 30 s for topics and groups).
+/// The timeout of one request to the master (Java: 3 s for offsets, 30 s for topics and groups).
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often it is asked for the modes of groups, which operators change seldom.
+/// The poll interval for the message request modes of groups, which operators rarely change.
 const REQUEST_MODES_PERIOD: Duration = Duration::from_secs(3);
 
-/// Follows the master of one slave until the slave's actor ends.
+/// Fetches metadata from the master of one slave until the slave's actor ends.
 pub(crate) struct SlaveSyncTask {
     client: Client,
     upstream: watch::Receiver<Upstream>,
-    /// Whether the log is copied too.
+    /// The state of the commit log. Metadata is fetched only while the log is being replicated too.
     log: watch::Receiver<LogState>,
-    /// Whether the slave acts for its master.
+    /// Whether the slave is the acting master.
     is_acting: watch::Receiver<bool>,
     results: Sender<Inbound>,
     clock: Arc<dyn Clock>,
@@ -61,7 +61,7 @@ impl SlaveSyncTask {
             let address =
                 self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
             if let Some(address) = &address {
-                tracing::info!(broker = %self.broker_label, master = address, "follows its master");
+                tracing::info!(broker = %self.broker_label, master = address, "syncing metadata from the master");
             }
             tokio::select! {
                 () = mailbox.closed() => return,
@@ -72,7 +72,8 @@ impl SlaveSyncTask {
         }
     }
 
-    /// Asks one master which groups pop; ends with the actor. One before 5.0 does not know, and is asked in vain.
+    /// Polls one master for the message request modes until the actor ends. A master older than 5.0 does not support
+    /// the request, and its errors are ignored.
     async fn sync_request_modes(&self, master: Option<&str>) {
         let Some(master) = master else { return std::future::pending().await };
         loop {
@@ -93,13 +94,14 @@ impl SlaveSyncTask {
         }
     }
 
-    /// Waits until the topics and groups that the actor was given are on disk; false when it has ended.
+    /// Waits until the topics and groups that were passed to the actor are on disk. Returns `false` if the actor has
+    /// ended.
     async fn await_tables_saved(&self) -> bool {
         let (done, saved) = oneshot::channel();
         self.results.send(Inbound::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
     }
 
-    /// Asks one master for its tables; ends with the actor.
+    /// Fetches the tables of one master until the actor ends.
     async fn sync_tables(&self, master: Option<&str>) {
         let Some(master) = master else { return std::future::pending().await };
         let id = self.log.borrow().controller_mode.map_or(self.id, |controlled| controlled.id);
@@ -114,7 +116,8 @@ impl SlaveSyncTask {
             let now = self.clock.monotonic();
             let Some((table, request)) = plan.next_request(now) else {
                 if watch.is_none() {
-                    // The question confirms them, and the master acknowledges a new topic on that word.
+                    // Save the tables first: the watch request confirms them, and the master acknowledges a new topic
+                    // based on that confirmation.
                     if std::mem::take(&mut has_unsaved) && !self.await_tables_saved().await {
                         return;
                     }
@@ -124,10 +127,10 @@ impl SlaveSyncTask {
                 }
                 let next_due = if watch.is_some() { plan.next_table_due() } else { plan.next_due() };
                 tokio::select! {
-                    answer = await_response(&mut watch) => {
+                    response = await_response(&mut watch) => {
                         watch = None;
-                        contacts_at_failure = contact_count_at_failure(&answer, &log, contacts_at_failure);
-                        plan.on_watch_response(self.clock.monotonic(), answer.ok());
+                        contacts_at_failure = contact_count_at_failure(&response, &log, contacts_at_failure);
+                        plan.on_watch_response(self.clock.monotonic(), response.ok());
                     }
                     Ok(()) = is_acting.changed() => if !*is_acting.borrow() {
                         plan.on_stopped_acting(self.clock.monotonic());
@@ -148,24 +151,25 @@ impl SlaveSyncTask {
                     }
                 }
                 Outcome::Failed { reason, is_first_failure: true } => {
-                    tracing::warn!(broker = %self.broker_label, master, ?table, reason, "not copied from the master, trying again");
+                    tracing::warn!(broker = %self.broker_label, master, ?table, reason, "cannot fetch a metadata table from the master; retrying");
                 }
                 Outcome::Failed { reason, is_first_failure: false } => {
-                    tracing::debug!(broker = %self.broker_label, master, ?table, reason, "still not copied");
+                    tracing::debug!(broker = %self.broker_label, master, ?table, reason, "still cannot fetch a metadata table from the master");
                 }
             }
         }
     }
 }
 
-/// Whether the log is a copy of the master's, and something was heard of it since an answer did not come. A master that is back may have
-/// another disk than before: its tables are those of this slave only when the logs agree. Members of a DLedger group know by terms.
+/// Returns whether the local log matches the master's, and the replication link has been active since the last failed
+/// request. A returning master may have a different disk, so its tables are adopted only if the logs match. For DLedger
+/// members, the terms already guarantee this.
 fn is_log_replicating(log: &LogState, contacts_at_failure: u64) -> bool {
     log.term.is_some() && log.controller_mode.is_none()
         || log.leader_contacts.is_some_and(|contact_count| contact_count > contacts_at_failure)
 }
 
-/// How much was heard of the log when an answer did not come.
+/// Returns the link's current contact count if the request failed, and the unchanged `contacts_at_failure` otherwise.
 fn contact_count_at_failure<T, E>(
     response: &Result<T, E>,
     log: &watch::Receiver<LogState>,
@@ -174,7 +178,7 @@ fn contact_count_at_failure<T, E>(
     if response.is_ok() { contacts_at_failure } else { log.borrow().leader_contacts.unwrap_or(contacts_at_failure) }
 }
 
-/// The answer to the question that is under way; never when there is none.
+/// Waits for the response to the request in flight. Never completes if there is none.
 async fn await_response<T>(request: &mut Option<Pin<Box<impl Future<Output = T>>>>) -> T {
     match request {
         Some(request) => request.await,
@@ -182,7 +186,7 @@ async fn await_response<T>(request: &mut Option<Pin<Box<impl Future<Output = T>>
     }
 }
 
-/// Waits for another master than `current`; `false` when there will be none any more.
+/// Waits until the master's address differs from `current`. Returns `false` if the sender of addresses was dropped.
 async fn master_changed(mut upstream: watch::Receiver<Upstream>, current: Option<&String>) -> bool {
     upstream.wait_for(|upstream| upstream.address.as_ref() != current).await.is_ok()
 }

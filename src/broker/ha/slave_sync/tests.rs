@@ -1,4 +1,5 @@
-//! The plan against a master that answers, changes, fails; the adoption of what it fetched.
+//! Tests of the sync plan against a master that responds, changes or fails, and of how a slave adopts the fetched
+//! tables.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, QueueId, QueueOffset};
 use crate::protocol::json;
 
-/// A master that has whatever requests have made of a broker's core.
+/// A master backed by a real broker core, whose tables are set up with ordinary requests.
 struct Master(Bench);
 
 impl Master {
@@ -21,7 +22,7 @@ impl Master {
 
     fn respond(&mut self, request: Command) -> Command {
         let id = self.0.send(request);
-        self.0.answer(id).expect("answered at once")
+        self.0.answer(id).expect("the master responds at once")
     }
 
     fn request(&mut self, code: i32, fields: &[(&str, &str)], body: &str) -> Command {
@@ -36,7 +37,7 @@ impl Master {
     }
 }
 
-/// Asks for everything that is due; what came of it, one word each: the table fetched or `!` and the reason of a failure.
+/// Sends all requests that are due at `now` (in seconds) to `master`, and returns the fetched tables.
 fn fetch_due(
     plan: &mut SyncPlan,
     now: u64,
@@ -47,7 +48,7 @@ fn fetch_due(
     let mut requests = 0;
     while let Some((table, request)) = plan.next_request(now) {
         requests += 1;
-        assert!(requests < 100, "the plan asks for ever");
+        assert!(requests < 100, "the plan never stops sending requests");
         match plan.on_response(now, table, master(request)) {
             Outcome::Fetched(table) => fetched.push(table),
             Outcome::Continue | Outcome::Failed { .. } => {}
@@ -62,7 +63,7 @@ fn table_sizes(fetched: &[Fetched]) -> Vec<(Table, usize)> {
         Fetched::Groups(groups) => (Table::Groups, groups.subscription_group_table.len()),
         Fetched::ConsumerOffsets(offsets) => (Table::ConsumerOffsets, offsets.iter().count()),
         Fetched::DelayOffsets(_) => (Table::DelayOffsets, 0),
-        Fetched::RequestModes(_) => unreachable!("the plan does not ask for them"),
+        Fetched::RequestModes(_) => unreachable!("the plan does not fetch request modes"),
     };
     fetched.iter().map(table).collect()
 }
@@ -160,7 +161,7 @@ fn slave() -> Bench {
     Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1")
 }
 
-/// Copies everything of the master that has changed.
+/// Fetches all tables of the master and passes them to the slave.
 fn sync_tables(master: &mut Master, slave: &mut Bench) {
     for fetched in fetch_due(&mut SyncPlan::new(BrokerId(1), Duration::ZERO), 0, |request| Ok(master.respond(request)))
     {
@@ -168,7 +169,7 @@ fn sync_tables(master: &mut Master, slave: &mut Bench) {
     }
 }
 
-/// What a broker answers to the four questions.
+/// Returns a broker's responses to the requests for its topics, groups and consumer offsets.
 fn table_responses(bench: &mut Bench) -> Vec<(i32, String, String)> {
     [21, 201, 43].map(|code| shown(&bench.ask(code, &[], ""))).into()
 }
@@ -192,7 +193,8 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
     sync_tables(&mut master, &mut slave);
     assert_eq!(table_responses(&mut slave), table_responses(&mut master.0));
 
-    // While the master is away a consumer commits here; the master does not know it, and it stays.
+    // A consumer commits an offset on the slave while the master is down. The master does not have that offset, but the
+    // slave keeps it.
     commit(&mut slave, "T0002", "g", "7");
     assert_eq!(master.request(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T0001")], "").code, 0);
     assert_eq!(master.request(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "h")], "").code, 0);
@@ -204,7 +206,7 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
     let got = [("T0000", "g"), ("T0001", "h"), ("T0002", "g")].map(|(topic, group)| offset(&slave, topic, group));
     assert_eq!(got, [Some(QueueOffset(5)), None, Some(QueueOffset(7))]);
 
-    // A master that begins anew, with a table that is older, takes nothing away.
+    // A master that starts afresh, with an older table version, deletes nothing on the slave.
     sync_tables(&mut Master::new(), &mut slave);
     assert!(slave.machine.core.metadata.topics.get("T0002").is_some());
 }
@@ -240,7 +242,7 @@ fn responses_have_the_format_that_a_java_slave_parses() {
             assert!(body.contains(part), "{part} is not in {body}");
         }
     };
-    // As `BrokerOuterAPI.getAllTopicConfig` and its like ask.
+    // These are the fields that `BrokerOuterAPI.getAllTopicConfig` and similar methods send.
     let page = |seq, size| [(seq, "0"), (size, "2000"), ("dataVersion", "")];
     let topic = r#""T0000":{"attributes":{},"order":false,"perm":6,"readQueueNums":16,"topicFilterType":"SINGLE_TAG","topicName":"T0000","topicSysFlag":0,"writeQueueNums":16}"#;
     let empty = r#""mappingDataVersion":{"counter":0,"stateVersion":0,"timestamp":0}"#;
@@ -254,7 +256,6 @@ fn responses_have_the_format_that_a_java_slave_parses() {
     check(45, &[], None, &[delays.to_owned()]);
 }
 
-/// What a slave that watches fetches after what happened at its master.
 #[test]
 fn a_slave_that_watches_fetches_what_has_changed() {
     let mut master = Master::new();
@@ -265,7 +266,7 @@ fn a_slave_that_watches_fetches_what_has_changed() {
         now += 1;
         fetch_due(plan, now, |request| Ok(master.respond(request)));
         let at = Duration::from_secs(now);
-        let request = plan.watch(at).expect("everything is here");
+        let request = plan.watch(at).expect("all tables were fetched, so a watch is due");
         let id = master.0.send(request);
         change(master);
         master.0.pass(200);
@@ -275,16 +276,17 @@ fn a_slave_that_watches_fetches_what_has_changed() {
         table_sizes.sort_unstable();
         table_sizes
     };
-    // The first answer comes at once, because nothing is known of this master; the offsets follow a tenth of a second later.
+    // The first watch completes at once, because the slave knows no revisions of this master yet. The offsets are
+    // fetched a tenth of a second later.
     assert_eq!(watch(&mut plan, &mut master, &|_| {}), []);
     assert_eq!(watch(&mut plan, &mut master, &|master| master.create_topics(1..2)), [Table::Topics]);
     assert_eq!(watch(&mut plan, &mut master, &|master| master.0.commit("T0001", "g", 1)), [Table::ConsumerOffsets]);
     assert_eq!(watch(&mut plan, &mut master, &|master| master.0.pass(10_000)), []);
-    assert_eq!(plan.next_table_due(), Duration::from_secs(61), "tables are asked for once a minute besides");
+    assert_eq!(plan.next_table_due(), Duration::from_secs(61), "tables are also polled once a minute");
     plan.on_stopped_acting(Duration::from_secs(5));
     let again = fetch_due(&mut plan, 5, |request| Ok(master.respond(request)));
     assert!(matches!(again[..], [Fetched::ConsumerOffsets(_), Fetched::DelayOffsets(_)]), "{again:?}");
-    // A master of Java's does not know the question: back to asking.
+    // A Java master does not support the watch request, so the slave falls back to polling.
     let unknown = Command { code: crate::protocol::codes::response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
     plan.on_watch_response(Duration::from_secs(5), Some(unknown));
     assert_eq!(plan.next_table_due(), Duration::from_secs(6));
@@ -303,12 +305,12 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
         )
     };
     let alone = master.0.send(create("A"));
-    assert_eq!(master.0.answer(alone).map(|answer| answer.code), Some(0), "no slave is there");
+    assert_eq!(master.0.answer(alone).map(|answer| answer.code), Some(0), "no slave is connected");
 
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
     fetch_due(&mut plan, 0, |request| Ok(master.respond(request)));
     let watch = |master: &mut Master, plan: &SyncPlan, second: u64| {
-        master.0.send(plan.watch(Duration::from_secs(second)).expect("everything is here"))
+        master.0.send(plan.watch(Duration::from_secs(second)).expect("all tables were fetched, so a watch is due"))
     };
     let finish_watch = |master: &mut Master, plan: &mut SyncPlan, second: u64, id| {
         plan.on_watch_response(Duration::from_secs(second), master.0.answer(id));
@@ -318,15 +320,15 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
     finish_watch(&mut master, &mut plan, 1, first);
     let second = watch(&mut master, &plan, 2);
     let pending = master.0.send(create("B"));
-    assert_eq!(master.0.answer(pending), None, "the slave has not copied it");
+    assert_eq!(master.0.answer(pending), None, "the slave has not fetched the topic");
     finish_watch(&mut master, &mut plan, 2, second);
-    assert_eq!(master.0.answer(pending), None, "nor said that it has");
+    assert_eq!(master.0.answer(pending), None, "the slave has not confirmed the topic");
     watch(&mut master, &plan, 3);
     assert_eq!(master.0.answer(pending).map(|answer| answer.code), Some(0));
 
     let late = master.0.send(create("C"));
     master.0.pass(3_000);
-    let late = shown(&master.0.answer(late).expect("after slaveTimeout"));
-    assert_eq!(late.0, 0, "it is there, whatever the slave says: {late:?}");
+    let late = shown(&master.0.answer(late).expect("a response after slaveTimeout"));
+    assert_eq!(late.0, 0, "the topic is created even without the slave's confirmation: {late:?}");
     assert!(master.0.machine.core.metadata.topics.get("C").is_some());
 }

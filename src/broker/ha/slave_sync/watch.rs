@@ -1,4 +1,5 @@
-//! What a master of ours says of its tables: which of them have changed since they were asked for. Pure.
+//! The slave's watch on an mqcontainer master: a long poll that reports which tables have changed since they were
+//! fetched. Pure.
 
 use std::time::Duration;
 
@@ -8,14 +9,15 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
 use crate::protocol::ids::{BrokerId, Millis};
 
-/// How long a master may hold a question.
+/// How long the master may hold a watch request.
 pub(super) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A master that does not know the question is asked again after this long: another one may have its address by then.
+/// The delay before retrying a master that does not support watches. Another broker may have taken over its address by
+/// then.
 const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The pause after a question that was not answered.
+/// The delay after a failed watch request.
 const FAILURE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Numbers of one life of the master.
+/// The revision of each table. Revisions are comparable only within one incarnation of the master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct TableRevisions {
     topics: i64,
@@ -24,15 +26,15 @@ struct TableRevisions {
     delay_offsets: i64,
 }
 
-/// What the master has said last, and what of it is here.
+/// The revisions that the master last reported, and those that the slave has fetched.
 #[derive(Debug)]
 pub(super) struct TableWatch {
     own_id: BrokerId,
     incarnation: Millis,
     reported: TableRevisions,
-    /// Topics and groups as they were fetched: what the master counts as confirmed.
+    /// The revisions of the fetched topics and groups. The master treats them as confirmed by this slave.
     fetched: TableRevisions,
-    /// The last question was answered.
+    /// Whether the last watch request succeeded.
     is_active: bool,
     due: Duration,
 }
@@ -49,15 +51,16 @@ impl TableWatch {
         }
     }
 
-    /// Whether changes are told, so that nothing has to be asked for again and again.
+    /// Returns whether the master reports changes, which makes frequent polling unnecessary.
     pub(super) fn is_active(&self) -> bool {
         self.is_active
     }
 
-    /// When the next question is due. Not before what was told of topics and groups is here: it would be answered at once.
+    /// Returns when the next watch request is due. Returns `None` until the reported topic and group revisions have
+    /// been fetched, because the master would respond at once.
     pub(super) fn due(&self) -> Option<Duration> {
-        let is_here = (self.reported.topics, self.reported.groups) == (self.fetched.topics, self.fetched.groups);
-        is_here.then_some(self.due)
+        let is_fetched = (self.reported.topics, self.reported.groups) == (self.fetched.topics, self.fetched.groups);
+        is_fetched.then_some(self.due)
     }
 
     pub(super) fn request(&self) -> Command {
@@ -75,7 +78,7 @@ impl TableWatch {
         command
     }
 
-    /// The answer, or none; the tables to fetch.
+    /// Handles the response to a watch request, or `None` if it failed. Returns the tables to fetch.
     pub(super) fn on_response(&mut self, now: Duration, response: Option<Command>) -> Vec<Table> {
         let reported = response.as_ref().filter(|response| response.code == response::SUCCESS);
         let Some(reported) = reported.and_then(|response| WatchTablesResponse::decode(&response.ext).ok()) else {
@@ -108,7 +111,7 @@ impl TableWatch {
         changed.map(|((table, _), _)| table).collect()
     }
 
-    /// A table is here as it was told, or as it was after that.
+    /// Records that a table was fetched, at the reported revision or a later one.
     pub(super) fn fetched(&mut self, table: Table) {
         match table {
             Table::Topics => self.fetched.topics = self.reported.topics,

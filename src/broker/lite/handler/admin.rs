@@ -1,4 +1,4 @@
-//! What the deletion of a topic or group, a reset and a copy of offsets do to lite topics.
+//! Admin operations on lite topics: deleting a topic or group, and resetting or cloning offsets.
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use crate::broker::requests::Outcome;
 use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
 use crate::store::{LITE_DELETIONS, LiteDeletion};
 
-/// Whether a group consumes a topic through its lite topics.
+/// Returns whether a group consumes a topic through its lite topics.
 pub(in crate::broker) fn is_bound(catalogue: &Catalogue, group: &str, topic: &str) -> bool {
     catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config) == Some(topic))
 }
 
-/// INVOKE_BROKER_TO_RESET_OFFSET for such a group.
+/// Handles INVOKE_BROKER_TO_RESET_OFFSET for a group that consumes lite topics.
 pub(in crate::broker) fn reset_offsets(
     search: OffsetSearch,
     has_queue_id: bool,
@@ -38,7 +38,7 @@ pub(in crate::broker) fn reset_offsets(
     Ok(Outcome::Deferred)
 }
 
-/// CLONE_GROUP_OFFSET, after the offsets of ordinary queues were copied.
+/// Handles the lite topic part of CLONE_GROUP_OFFSET, after the offsets of ordinary queues were copied.
 pub(in crate::broker) fn clone_offsets(
     core: &mut Core,
     header: &CloneGroupOffsetRequest<'_>,
@@ -49,7 +49,8 @@ pub(in crate::broker) fn clone_offsets(
     lite.clone_offsets(context, parent, header.src_group, &header.dest_group.into());
 }
 
-/// DELETE_SUBSCRIPTIONGROUP, before the group leaves the table. A group that is made again inherits nothing.
+/// Handles the lite topic part of DELETE_SUBSCRIPTIONGROUP, before the group is removed from the group table. A
+/// recreated group inherits no state.
 pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mut Vec<Action>) {
     let (lite, context) = &mut lite_and_context(core, actions);
     lite.polls.release(context, |consumer, _| *consumer.group == *group);
@@ -62,9 +63,11 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
     }
 }
 
-/// DELETE_TOPIC_IN_BROKER, before the topic leaves the table. Outside of a DLedger group, tables and offsets travel
-/// separately from the log. A slave could miss the deletion of a topic that is made again at once, and a crash could
-/// bring its offsets back, so the journal says where its lite topics end.
+/// Handles the lite topic part of DELETE_TOPIC_IN_BROKER, before the topic is removed from the topic table.
+///
+/// Outside a DLedger group, metadata and offsets are replicated separately from the commit log. A slave could miss the
+/// deletion of a topic that is recreated immediately, and a crash could restore its offsets. A journal record therefore
+/// marks the point in the commit log at which its lite topics were deleted.
 pub(in crate::broker) fn delete_parent(core: &mut Core, topic: &str, actions: &mut Vec<Action>) {
     let is_parent = core.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent(config));
     if is_parent && core.ha.dledger_member().is_none() {

@@ -30,10 +30,10 @@ use crate::protocol::{lite, topic_name};
 use crate::remoting::ConnectionId;
 use crate::store::{Appended, Arrival, LITE_QUEUE};
 
-/// A poll is held no longer.
+/// The longest time for which a long poll is suspended.
 const POLL_MILLIS_MAX: i64 = 120_000;
 
-/// The state of lite topics, brought in line with the broker's role, and the parts that it needs.
+/// Returns the lite topic state, updated for the broker's current role, and the other broker state that it needs.
 pub(super) fn lite_and_context<'a>(
     core: &'a mut Core,
     actions: &'a mut Vec<Action>,
@@ -47,7 +47,7 @@ pub(super) fn lite_and_context<'a>(
     (lite, context)
 }
 
-/// Whether a request is about lite topics.
+/// Returns whether a request concerns lite topics.
 pub(in crate::broker) fn is_lite_request(command: &Command) -> bool {
     match command.code {
         request::ACK_MESSAGE | request::CHANGE_MESSAGE_INVISIBLETIME => {
@@ -60,7 +60,7 @@ pub(in crate::broker) fn is_lite_request(command: &Command) -> bool {
     }
 }
 
-/// Handles one that is.
+/// Handles a request that `is_lite_request` has accepted.
 pub(in crate::broker) fn request(
     core: &mut Core,
     to: RequestId,
@@ -127,12 +127,12 @@ fn check_poll(
     Ok((LiteConsumer { group: Arc::clone(group.name), client: header.client_id.into() }, poll))
 }
 
-/// Whether the arrivals of a topic are for [`on_arrival`].
+/// Returns whether new messages in a topic must be passed to [`on_arrival`].
 pub(in crate::broker) fn is_lite_or_journal(topic: &str) -> bool {
     lite::split(topic).is_some() || topic == topic_name::LITE_JOURNAL
 }
 
-/// A message can be read in the queue of a lite topic, or in the journal.
+/// Handles a message that has become readable in a lite topic's queue or in the journal.
 pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     if *arrival.topic == *topic_name::LITE_JOURNAL {
         if core.lite.is_serving {
@@ -143,8 +143,9 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     if !core.ha.is_delivering(&core.turn) {
         return;
     }
-    // A group that is past a new message has its offset from an expired queue, or from a longer log. A new leader also
-    // dispatches messages of earlier epochs, which groups may have consumed: for those, the end of the queue is the limit.
+    // A consumer offset beyond a new message comes from an expired queue or from a longer commit log, and is moved
+    // back. A new leader also dispatches messages of earlier epochs, which groups may already have consumed. For those
+    // messages, only offsets beyond the end of the queue are moved back.
     let epoch = core.ha.log.epoch_log.epochs().newest();
     let is_inherited = epoch.is_some_and(|epoch| arrival.physical < epoch.start);
     let limit =
@@ -165,7 +166,7 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     core.lite.subscriptions.mark_ready(&arrival.topic, None);
 }
 
-/// A read has ended.
+/// Handles the result of a store read.
 pub(in crate::broker) fn on_read_result(
     core: &mut Core,
     LiteReadResult(read_outcome): LiteReadResult,
@@ -200,14 +201,15 @@ pub(in crate::broker) fn on_read_result(
     }
 }
 
-/// A record of the journal was written, or refused.
+/// Logs a warning if appending a journal record failed.
 pub(in crate::broker) fn on_journal_appended(turn: &Turn, result: Result<Appended, Error>) {
     if let Err(error) = result {
-        tracing::warn!(broker = %turn.identity, %error, "the journal of lite topics was not written; an expiry is tried again, an eviction holds until the next restart or failover");
+        tracing::warn!(broker = %turn.identity, %error, "cannot write the lite topic journal; an expiry will be retried, but an eviction lasts only until the \
+             next restart or failover");
     }
 }
 
-/// Does what is due, and serves the polls that wait.
+/// Runs the journal replay, deferred subscriptions and expiry sweep if they are due, and serves suspended polls.
 pub(in crate::broker) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
     let (lite, context) = &mut lite_and_context(core, actions);
     if !lite.is_serving {
@@ -223,7 +225,8 @@ pub(in crate::broker) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
     lite.serve_polls(context);
 }
 
-/// A connection has closed; with none, the broker stops.
+/// Releases the waiting requests of a closed connection. `None` releases all of them, because the broker is shutting
+/// down.
 pub(in crate::broker) fn on_connection_closed(
     core: &mut Core,
     connection: Option<ConnectionId>,

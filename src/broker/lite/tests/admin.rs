@@ -1,4 +1,4 @@
-//! Moving and deleting groups.
+//! Tests of offset resets, offset cloning and group deletion.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Lite topics against a core on a real store.
+//! Tests of lite topics, using a broker core on a real store.
 
 mod admin;
 mod ownership;
@@ -26,7 +26,7 @@ use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, records};
 use crate::store::{LITE_DELETIONS, LiteDeletion, ReadMode};
 
-/// A broker, and the newest handle that its clients have of each message.
+/// A broker, and the newest receipt handle that its clients hold for each message.
 struct LiteFixture {
     bench: Bench,
     handles: BTreeMap<String, String>,
@@ -50,7 +50,7 @@ const EXPIRING: &str = "minLiteTTl = 0\nliteTtlCheckInterval = 1";
 const EXCLUSIVE: &str = r#","+lite.sub.model":"Exclusive""#;
 const WILDCARD: &str = r#","+lite.sub.wildcard":"true""#;
 
-/// Topic `t`, whose lite topics live for a minute, and its group `g` with further attributes.
+/// Creates a broker with topic `t`, whose lite topics expire after a minute, and group `g` with the extra `attributes`.
 fn bench(config_lines: &str, attributes: &str) -> LiteFixture {
     let mut bench = Bench::with(config_lines);
     create_parent(&mut bench);
@@ -69,7 +69,7 @@ fn create_parent(bench: &mut Bench) {
     assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
 }
 
-/// One message to each lite topic that a letter names, with that as its body.
+/// Sends one message per letter in `names`. The letter is both the lite topic and the body.
 fn send(bench: &mut Bench, names: &str) -> Vec<i32> {
     names
         .chars()
@@ -92,7 +92,8 @@ fn poll(bench: &mut Bench, client: &str, extra: &[(&str, &str)]) -> RequestId {
     bench.send(command(request::POP_LITE_MESSAGE, &[&fields, extra].concat(), ""))
 }
 
-/// Lite topic and number of each message, and a `+` for each time that it came before; or the code.
+/// Describes each message as its lite topic, its offset and one `+` per earlier delivery. Returns the response code if
+/// there are no messages.
 fn describe_response(response: &Command) -> String {
     let Some(counts) = response.ext.get("orderCountInfo") else { return response.code.to_string() };
     let body = response.body.to_bytes();
@@ -104,7 +105,7 @@ fn describe_response(response: &Command) -> String {
     messages.collect::<Vec<_>>().join(" ")
 }
 
-/// The answer to a poll, whose handles are kept.
+/// Describes the response to a poll and remembers its receipt handles.
 fn received(fixture: &mut LiteFixture, id: RequestId) -> String {
     let response = fixture.answer(id).unwrap();
     let (messages, time) = (describe_response(&response), response.ext.get("popTime").unwrap_or_default());
@@ -119,7 +120,7 @@ fn pop(fixture: &mut LiteFixture, client: &str, extra: &[(&str, &str)]) -> Strin
     received(fixture, id)
 }
 
-/// Acknowledges a message, or with further fields changes its time.
+/// Acknowledges a message, or changes its invisible time if `extra` fields are given.
 fn ack_or_change_time(fixture: &mut LiteFixture, message: &str, extra: &[(&str, &str)]) -> i32 {
     let handle = fixture.handles.get(message).cloned().unwrap_or_default();
     ack_or_change_time_with_handle(fixture, message, &handle, extra)
@@ -139,7 +140,7 @@ fn ack_or_change_time_with_handle(bench: &mut Bench, message: &str, handle: &str
     bench.ask(code, &[&fields, extra].concat(), "").code
 }
 
-/// One poll whose messages are all acknowledged.
+/// Polls once and acknowledges all received messages.
 fn consume(fixture: &mut LiteFixture, client: &str) -> String {
     let messages = pop(fixture, client, &[]);
     for message in messages.split(' ').filter(|_| messages != POLLING_TIMEOUT) {
@@ -152,7 +153,7 @@ fn saved_offsets(bench: &Bench) -> Vec<u8> {
     bench.machine.core.consumption.offsets.to_json()
 }
 
-/// The broker starts again with its log and these offsets.
+/// Restarts the broker with its commit log and the given consumer offsets.
 fn restart(bench: &mut Bench, offsets: Vec<u8>) {
     bench.pass(10);
     let core = &bench.machine.core;
@@ -262,7 +263,11 @@ fn exceeded_limits_and_invalid_names_are_rejected() {
     let wrong = [("maxMsgNum", "33"), ("consumerGroup", "unbound"), ("consumerGroup", "none"), ("topic", "TBW102")];
     assert_eq!(wrong.map(|field| pop(bench, "one", &[field])), ["29", "29", "26", "29"]);
     bench.pass(181_000);
-    assert_eq!(subscribe(bench, "two", "PARTIAL_ADD", "cd", ""), 0, "the silent client has made room");
+    assert_eq!(
+        subscribe(bench, "two", "PARTIAL_ADD", "cd", ""),
+        0,
+        "removing the inactive client frees its subscriptions"
+    );
 }
 
 #[test]
@@ -297,7 +302,7 @@ fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
     assert_eq!(pop(bench, "one", &[]), "a0");
 }
 
-/// How many queues the broker examines for the subscriptions of these clients and one poll of each.
+/// Returns how many queues the broker examines when each client subscribes and polls once.
 fn examined_for(bench: &mut LiteFixture, clients: &[&str], names: &str) -> usize {
     let before = bench.machine.core.lite.examined_queues;
     for client in clients {

@@ -1,8 +1,8 @@
-//! Whose delivery and whose lite topic it is: order, late acks, evictions.
+//! Tests of the ownership of deliveries and lite topics: ordering, late acks and evictions.
 
 use super::*;
 
-/// The clients that were told to drop a lite topic since the last call.
+/// Returns the clients that were notified to unsubscribe since the last call.
 fn notified(bench: &mut Bench) -> Vec<String> {
     let client = |action| match action {
         Action::NotifyClient { command, .. } => command.ext.get("clientId").map(str::to_owned),
@@ -23,7 +23,8 @@ fn batch_with_unacked_first_message_is_redelivered_without_later_messages() {
     assert_eq!([consume(bench, "one"), consume(bench, "one")], ["a0+ a1 a2", "a3 a4"]);
 }
 
-/// Each way to end the delivery of `a0` to client `one`, with the group's attributes, and who gets the message next.
+/// A way to end the delivery of `a0` to client `one`: (group attributes, action, client that receives the message
+/// next).
 type DeliveryEndCase = (&'static str, fn(&mut LiteFixture), &'static str);
 
 const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
@@ -72,7 +73,7 @@ fn a_handle_has_no_effect_once_its_delivery_is_over() {
         pop(bench, "one", &[]);
         let stale_handle = bench.handles["a0"].clone();
         end(bench);
-        // Until it is handed out again, a message whose time has merely run out can still be acknowledged.
+        // Skip case 0: a message whose invisible time has merely expired can be acknowledged until it is redelivered.
         if number > 0 {
             ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[]);
         }
@@ -136,7 +137,7 @@ fn an_evicted_client_stays_evicted_until_it_subscribes_anew() {
     bench.pass(200_000);
     assert!(!repeat(bench, "one"), "also when the owner has gone");
     subscribe(bench, "one", "PARTIAL_ADD", "a", "");
-    assert!(!repeat(bench, "two"), "a list does not take what was asked for");
+    assert!(!repeat(bench, "two"), "COMPLETE_ADD does not take over from PARTIAL_ADD");
     restart_cleanly(bench);
     assert!(repeat(bench, "one"));
 }

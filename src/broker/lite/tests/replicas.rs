@@ -1,4 +1,4 @@
-//! Deletions of lite topics at a master and at its slave.
+//! Tests of lite topic deletion on a master and its slave.
 
 use super::*;
 
@@ -78,7 +78,7 @@ fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
         if is_before_record {
             send(master, "a");
         }
-        // Written, and dispatched only together with what the next turn writes.
+        // Append the record directly, so that it is dispatched only together with the next turn's writes.
         master.machine.store.append(&[messages], now).pop().unwrap().unwrap();
         if !is_before_record {
             send(master, "a");

@@ -1,4 +1,5 @@
-//! Consumer groups: 200, 201, 207, 225, 308, 314, 352, 353 (Java: `AdminBrokerProcessor`, `SubscriptionGroupManager`).
+//! Handlers of the consumer group admin requests, codes 200, 201, 207, 225, 308, 314, 352 and 353 (Java:
+//! `AdminBrokerProcessor`, `SubscriptionGroupManager`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ pub(crate) fn update_group(catalogue: &mut Catalogue, turn: &Turn, command: &Com
     put_groups(catalogue, turn, vec![decode_body(command)?])
 }
 
-/// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST: all of them or none.
+/// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST: applies all groups of the list, or none if one is invalid.
 pub(crate) fn update_groups(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
     let list: SubscriptionGroupList = decode_body(command)?;
     put_groups(catalogue, turn, list.group_config_list)
@@ -76,7 +77,7 @@ fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
     Ok(())
 }
 
-/// DELETE_SUBSCRIPTIONGROUP, with its offsets, messages in flight and retries when that is asked for.
+/// DELETE_SUBSCRIPTIONGROUP: deletes the group and, with `cleanOffset`, its offsets, in-flight messages and retries.
 pub(crate) fn delete_group(
     core: &mut Core,
     command: &Command,
@@ -84,7 +85,7 @@ pub(crate) fn delete_group(
 ) -> Result<GatedResponse, Error> {
     let header = DeleteGroupRequest::decode(&command.ext)?;
     let (group, now) = (header.group_name, core.turn.time.wall);
-    // As in Java: nobody would find the offsets of its many queues again.
+    // As in Java, a lite group always loses its offsets: it has many queues, whose offsets could not be found later.
     let is_lite =
         core.metadata.groups.get(group).is_some_and(|(_, config)| config.attributes.contains_key("lite.bind.topic"));
     lite::handler::admin::delete_group(core, group, actions);
@@ -102,7 +103,7 @@ pub(crate) fn delete_group(
     Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, ok()))
 }
 
-/// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: everything, or a page for clients that ask for pages.
+/// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: returns all groups, or one page if the client uses pagination.
 pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
     let header = AllGroupConfigRequest::decode(&command.ext)?;
     let mut table = catalogue.groups.to_table();
@@ -121,14 +122,14 @@ pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Com
     Ok(response)
 }
 
-/// GET_SUBSCRIPTIONGROUP_CONFIG. Unlike Java's, this question does not create the group.
+/// GET_SUBSCRIPTIONGROUP_CONFIG. Unlike in Java, this query does not create the group.
 pub(crate) fn group_config(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
     let group = GroupRequest::decode(&command.ext)?.group;
     let (_, config) = catalogue.group(group)?;
     Ok(ok_json(&**config))
 }
 
-/// UPDATE_AND_GET_GROUP_FORBIDDEN: takes a topic from a group, gives it back, or only tells.
+/// UPDATE_AND_GET_GROUP_FORBIDDEN: forbids or allows a group to read a topic, or only reports the current setting.
 pub(crate) fn group_forbidden(
     catalogue: &mut Catalogue,
     turn: &Turn,
@@ -151,7 +152,8 @@ pub(crate) fn group_forbidden(
     Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, response))
 }
 
-/// CLONE_GROUP_OFFSET: one topic or all of the group. (Java clones only the topic of the header.)
+/// CLONE_GROUP_OFFSET: copies the offsets of one topic, or of all the source group's topics. (Java clones only the
+/// topic in the header.)
 pub(crate) fn clone_group_offset(
     core: &mut Core,
     command: &Command,
@@ -162,7 +164,8 @@ pub(crate) fn clone_group_offset(
     topic_name::check_group(target).map_err(|_| Error::GroupIllegal { group: target.to_owned() })?;
     let topics: Vec<Arc<str>> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
         Some(topic) => vec![topic.into()],
-        // The target does not read the source's retries. If it shares a retry topic, it would skip its own.
+        // Skip retry topics: the target group does not read the source group's retries, and if the two share a retry
+        // topic, the target would skip its own retries.
         None => {
             core.consumption.offsets.topics_of(source).filter(|topic| !topic_name::is_retry(topic)).cloned().collect()
         }
@@ -189,14 +192,15 @@ pub(crate) fn clone_group_offset(
     Ok(GatedResponse::after_metadata_change(ConfigFile::offsets(&core.turn.config.store), ok()))
 }
 
-/// Whether a group that is online subscribes to the topic; a group that is not may have consumed anything.
+/// Returns whether the group subscribes to the topic. An offline group is assumed to, as its subscriptions are unknown.
 pub(crate) fn may_consume(clients: &Clients, group: &str, topic: &str) -> bool {
     let subscriptions = clients.consumers.get(group).map(|group| &group.subscriptions);
     subscriptions.is_none_or(|topics| topics.is_empty() || topics.contains_key(topic))
 }
 
-/// QUERY_CORRECTION_OFFSET: per queue the smallest offset of all groups but the filtered ones, and no limit where the
-/// compared group is behind it. (Java deletes the offsets of the filtered groups while it looks.)
+/// QUERY_CORRECTION_OFFSET: returns, per queue, the smallest offset among the groups that are not filtered out, or
+/// `i64::MAX` if the compared group is behind that offset. (Java deletes the filtered groups' offsets as a side
+/// effect.)
 pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = CorrectionOffsetRequest::decode(&command.ext)?;
     let filtered: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();

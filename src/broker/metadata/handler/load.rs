@@ -1,14 +1,16 @@
-//! The tables in `config` as a start finds them, and what takes the place of those that are lost (Java: `ConfigManager.load`).
+//! Loading of the metadata files in `config` at startup, and recovery of lost ones (Java: `ConfigManager.load`).
 //!
 //! ```text
-//! file whole          --> taken
-//! file lost, .bak     --> .bak taken, and what the log shows besides
-//! both lost           --> topics from the queues, groups from their positions and retry topics; positions begin anew
-//! damaged, no .bak    --> refused, since somebody can mend it; so are positions whose file is empty
-//! positions in two    --> the younger ones: where they stand goes with `enableLmq`
+//! file valid              --> use it
+//! file lost, .bak valid   --> use .bak, and add what the store shows to be missing
+//! both lost               --> rebuild topics from consume queues, groups from consumer offsets and retry topics;
+//!                             offsets start over
+//! corrupt, no valid .bak  --> refuse to start, so that an operator can repair it; also for an empty offsets file
+//! two offsets files       --> use the newer one (the file name depends on `enableLmq`)
 //! ```
 //!
-//! A file is whole when it has its own table, be it empty. Whatever was not is said with its name, unless the store has never been used.
+//! A file is valid if it contains the expected table, even an empty one. Every other file is named in a warning, unless
+//! the store has never been used.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -34,42 +36,42 @@ use crate::broker::pop::request_modes::RequestModes;
 use crate::broker::runtime::startup::StartError;
 use crate::broker::scheduled::delay::levels::Delays;
 
-/// What editors write before UTF-8; Java reads past it.
+/// The byte order mark that some editors put at the start of a UTF-8 file. Java skips it too.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// A table whose file was not whole.
+/// A metadata file that was missing, empty, corrupt or outdated at startup.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LostFile {
     file: ConfigFile,
-    /// What was wrong with it.
+    /// What was wrong with the file.
     problem: String,
-    /// What was taken instead; none when there was nothing.
+    /// The name of the file that was loaded instead, if any.
     fallback: Option<String>,
 }
 
-/// What a file holds.
+/// The result of reading and validating a file.
 enum FileContent {
     Valid(Vec<u8>),
-    /// Nothing that anybody could mend.
+    /// The file has no content that an operator could repair.
     MissingOrEmpty(&'static str),
     Corrupt(String),
 }
 
-/// A table in its own file, or in the version before it.
+/// The result of looking for a table in its file and then in the `.bak` file.
 #[derive(Default)]
 struct FileSearch {
-    /// The name of the first whole one, and what it holds.
+    /// The name and content of the first valid file.
     valid: Option<(String, Vec<u8>)>,
-    /// What was wrong with the file itself.
+    /// What was wrong with the primary file.
     problem: Option<String>,
-    /// The first thing that somebody could mend, and where.
+    /// The first corruption found, with its file. It prevents startup unless a valid file exists.
     corruption: Option<(ConfigFile, String)>,
 }
 
-/// Reads all tables of a store, and says which were not whole.
+/// Reads all metadata files of a store. Also returns the list of those that were not valid.
 ///
 /// # Errors
-/// A file cannot be read or is damaged, and there is no version before it.
+/// A file is unreadable, or it is corrupt and has no valid backup.
 pub(crate) fn load(disk: &dyn Disk, store: &StoreOptions) -> Result<(LoadedMetadata, Vec<LostFile>), StartError> {
     let mut lost = Vec::new();
     let mut table = |file| load_file(disk, &store.config_dir(), file, &mut lost);
@@ -92,7 +94,8 @@ fn load_file(
     lost: &mut Vec<LostFile>,
 ) -> Result<Option<Vec<u8>>, StartError> {
     let own = find_valid_file(disk, dir, file)?;
-    // Positions stand elsewhere after `enableLmq` was changed, and what they were before it was changed the last time is still here.
+    // Changing `enableLmq` moves the consumer offsets to the other file, and a stale file from before the change may
+    // remain. Read both and use the newer one.
     let other = match file {
         ConfigFile::ConsumerOffsets => find_valid_file(disk, dir, ConfigFile::LmqConsumerOffsets)?,
         ConfigFile::LmqConsumerOffsets => find_valid_file(disk, dir, ConfigFile::ConsumerOffsets)?,
@@ -127,7 +130,7 @@ fn find_valid_file(disk: &dyn Disk, dir: &Path, file: ConfigFile) -> Result<File
                 search.valid = Some((name, content));
                 break;
             }
-            // Of positions that were there nothing else tells.
+            // Consumer offsets cannot be rebuilt from anything else, so an empty offsets file counts as corrupt.
             FileContent::MissingOrEmpty(problem) if problem == MISSING || !file.holds_offsets() => problem.to_owned(),
             FileContent::MissingOrEmpty(problem) => {
                 search.corruption.get_or_insert((file, problem.to_owned()));
@@ -164,7 +167,7 @@ fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<FileC
         ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => ConsumerOffsets::from_json(&content).map(drop),
         ConfigFile::DelayOffsets => Delays::validate_file(&content),
         ConfigFile::RequestModes => RequestModes::load(Some(&content)).map(drop),
-        // Nothing is lost without it, so it keeps no broker from starting.
+        // No message is lost without this file, so it never prevents startup.
         ConfigFile::OrderInfo => Ok(()),
     };
     Ok(match checked {
@@ -172,7 +175,7 @@ fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<FileC
         Err(JsonError::Data(error)) if error.is_data() => {
             FileContent::Corrupt(format!("it holds something else: {error}"))
         }
-        Err(error) => FileContent::Corrupt(format!("it is no JSON: {error}")),
+        Err(error) => FileContent::Corrupt(format!("it is not valid JSON: {error}")),
     })
 }
 
@@ -180,7 +183,7 @@ pub(crate) fn unreadable_error(dir: &Path, file: ConfigFile, error: &dyn std::fm
     StartError::File { folder: dir.display().to_string(), file: file.file_name(), reason: error.to_string() }
 }
 
-/// Takes from the store what tables that were lost must have held, and says what became of each.
+/// Rebuilds lost tables from the store as far as possible, and logs a warning for each lost file.
 pub(crate) fn restore_lost_tables(
     catalogue: &mut Catalogue,
     consumption: &mut Consumption,
@@ -197,36 +200,39 @@ pub(crate) fn restore_lost_tables(
             consumption.offsets.mark_migrated(now);
         }
         let consequence = match file {
-            ConfigFile::RequestModes => "see to the modes of groups with mqadmin setConsumeMode".to_owned(),
-            ConfigFile::OrderInfo => "ordered messages that were popped may come again early".to_owned(),
+            ConfigFile::RequestModes => {
+                "check the request modes of the groups and set them again with mqadmin setConsumeMode".to_owned()
+            }
+            ConfigFile::OrderInfo => "ordered messages that were popped may be redelivered early".to_owned(),
             file if *file != ConfigFile::DelayOffsets && turn.config.dledger.is_some() => {
-                "its changes are in the log of the group".to_owned()
+                "its changes are in the commit log of the DLedger group".to_owned()
             }
             ConfigFile::Topics => {
-                format!("{} topics are taken from their queues", restore_topics(catalogue, turn, now))
+                format!("restored {} topics from their consume queues", restore_topics(catalogue, turn, now))
             }
             ConfigFile::Groups => {
-                format!("{} groups are made again with default settings", restore_groups(catalogue, consumption, now))
+                format!("recreated {} groups with default settings", restore_groups(catalogue, consumption, now))
             }
             ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => {
-                "groups without a position begin where their clients say".to_owned()
+                "groups without a consumer offset start where their clients are configured to start".to_owned()
             }
             ConfigFile::DelayOffsets => "delayed messages may be delivered again".to_owned(),
         };
         let path = turn.config.store.config_dir().join(file.file_name());
         match fallback {
             Some(fallback) if is_moved => {
-                tracing::warn!("{}: {problem}; {fallback} is taken, as enableLmq was changed", path.display());
+                tracing::warn!("{}: {problem}; using {fallback}, because enableLmq was changed", path.display());
             }
             Some(fallback) => {
-                tracing::warn!("{}: {problem}; {fallback} is taken, which may be older; {consequence}", path.display());
+                tracing::warn!("{}: {problem}; using {fallback}, which may be older; {consequence}", path.display());
             }
             None => tracing::warn!("{}: {problem}; {consequence}", path.display()),
         }
     }
 }
 
-/// Whether a broker that has done what this one did has written the file. Offsets are written with the first of them only.
+/// Returns whether the store's content implies that the file was written before. An offsets file is only created once
+/// there is an offset to save.
 fn should_exist(catalogue: &Catalogue, turn: &Turn, file: ConfigFile) -> bool {
     let queues = turn.view.topics_with_queues();
     match file {
@@ -237,7 +243,7 @@ fn should_exist(catalogue: &Catalogue, turn: &Turn, file: ConfigFile) -> bool {
     }
 }
 
-/// A topic has at least the queues that hold something.
+/// Creates or extends topics so that each has at least the queues found in the store. Returns how many it changed.
 fn restore_topics(catalogue: &mut Catalogue, turn: &Turn, now: Millis) -> usize {
     let mut restored = 0;
     for (name, queues) in turn.view.topics_with_queues() {
@@ -279,7 +285,7 @@ mod tests {
     use super::*;
     use crate::env::SystemDisk;
 
-    /// What is taken of these files, and what is said; or why the start is refused.
+    /// Loads `files` and asserts the loaded content and the reported problem, or else the startup error.
     fn check(file: ConfigFile, files: &[(&str, &str)], expected: Result<(&str, &str), &str>) {
         let dir = tempfile::tempdir().unwrap();
         for (name, content) in files {
@@ -334,7 +340,7 @@ mod tests {
 
     #[test]
     fn empty_table_of_a_new_broker_is_valid() {
-        // As Java 4.9 and 5.5 write them.
+        // The files as Java 4.9 and 5.5 write them.
         let tables = [
             (ConfigFile::Topics, r#"{"dataVersion":{"counter":0,"timestamp":1},"topicConfigTable":{}}"#),
             (
@@ -367,13 +373,14 @@ mod tests {
                 check(own, &[(own_name, newer), (other_name, older)], Ok((newer, "")));
                 let expected_message = format!("it is older than {other_name}: Some(\"{other_name}\")");
                 check(own, &[(own_name, older), (other_name, newer)], Ok((newer, &expected_message)));
-                check(own, &[(own_name, "{"), (other_name, newer)], Ok((newer, "it is no JSON")));
+                check(own, &[(own_name, "{"), (other_name, newer)], Ok((newer, "it is not valid JSON")));
             }
         };
-        // A group may have been moved back since, and a new file of Java's counts from 0.
+        // The newer file wins even with a lower offset (the group was reset) or a lower counter (Java starts a new file
+        // at 0).
         check_both(&table(5, 9, 500), &table(6, 10, 100));
         check_both(&table(5, 9, 500), &table(6, 0, 600));
-        // So few commits that the version is the same.
+        // The versions are equal if there were only a few offset commits in between.
         check_both(&table(5, 9, 500), &table(5, 9, 510));
         check(lmq, &[("consumerOffset.json", "{")], Err("consumerOffset.json cannot be read"));
     }

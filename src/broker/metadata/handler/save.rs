@@ -1,4 +1,4 @@
-//! The tables of all parts go to their files when that is due: topics and groups at once, offsets at their intervals.
+//! Saving of the metadata files: topics and groups as soon as they change, offsets at their flush intervals.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
@@ -24,7 +24,8 @@ impl Core {
             let content = self.consumption.offsets.begin_persist();
             actions.push(Action::Persist { file, content });
         }
-        // After a crash only the newest copies of delayed messages are recognised (`scheduled/delay/copies.rs`).
+        // While retention copies delayed messages forward, save their offsets without delay, because after a crash only
+        // the newest copies are recognised (`scheduled/delay/copies.rs`).
         let is_copying = self.turn.view.expiring_before().is_some();
         let interval_millis = if is_copying { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
         let due = self.schedule.delays.is_dirty() && is_due(now, self.responses.files.delays_saved_at, interval_millis);
@@ -54,7 +55,8 @@ impl Core {
         }
     }
 
-    /// Whether topics or groups are on their way to the disk. Nobody waits for writes that fail.
+    /// Returns whether topic or group changes are waiting to reach the disk. Returns false while writes fail, so that
+    /// callers do not wait for them.
     pub(crate) fn is_persisting_tables(&self) -> bool {
         let files = &self.responses.files;
         let is_dirty = self.metadata.topics.is_dirty() || self.metadata.groups.is_dirty();
@@ -62,7 +64,7 @@ impl Core {
             && (is_dirty || files.is_writing(ConfigFile::Topics) || files.is_writing(ConfigFile::Groups))
     }
 
-    /// The last state of every file, written when the broker stops; whatever was under way has ended by then.
+    /// Returns the final content of every file, to be written at shutdown. All earlier writes have finished by then.
     pub(crate) fn files_for_shutdown(&mut self) -> Vec<(ConfigFile, Vec<u8>)> {
         let mut files = vec![
             (ConfigFile::Topics, self.metadata.topics.begin_persist()),
@@ -75,7 +77,7 @@ impl Core {
     }
 }
 
-/// Whether `every` milliseconds have passed.
+/// Returns whether `interval_millis` have passed since `last`.
 fn is_due(now: Moment, last: Moment, interval_millis: i64) -> bool {
     now.since(last) >= interval_millis
 }

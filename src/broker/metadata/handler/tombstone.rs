@@ -1,7 +1,9 @@
-//! Deleting a topic appends a tombstone, which cancels the topic's timers, delayed messages and open transactions (`store/consume_queue/tombstones.rs`).
+//! Topic tombstones. Deleting a topic appends a tombstone, which cancels the topic's timers, delayed messages and open
+//! transactions (`store/consume_queue/tombstones.rs`).
 //!
-//! A DLedger leader appends it together with the change of the table (`raft/tables.rs`). Any other master appends it here. The response waits until it is on
-//! disk and replicated (`pop/admin_answers.rs`).
+//! A DLedger leader appends it together with the change of the table (`broker/ha/dledger/handler/metadata.rs`). Any
+//! other master appends it here. The response waits until it is on disk and replicated
+//! (`broker/pop/admin_responses.rs`).
 
 use std::sync::Arc;
 
@@ -19,14 +21,14 @@ use crate::broker::responses::GatedResponse;
 use crate::protocol::topic_name;
 use crate::store::{Append, Appended, NewMessage};
 
-/// The tombstone of a topic; none for a name that no message can be sent to.
+/// Builds the tombstone of a topic. Returns `None` for an invalid topic name, to which no message can have been sent.
 pub(crate) fn message(turn: &Turn, topic: &str) -> Option<NewMessage> {
     topic_name::check_topic(topic).ok()?;
     let body = Bytes::copy_from_slice(topic.as_bytes());
     Some(system_message(topic_name::TOPIC_TOMBSTONES, turn.time.wall, turn.store_host(), String::new(), body))
 }
 
-/// The append of a tombstone, after which `to`, if any, gets the response to its deletion.
+/// Returns the action that appends a tombstone. `to` is the delete request, if any, to respond to after the append.
 pub(crate) fn append(catalogue: &mut Catalogue, turn: &Turn, to: Option<RequestId>, topic: &str) -> Option<Action> {
     let messages = Append { messages: smallvec![message(turn, topic)?] };
     let topic: Arc<str> = topic.into();
@@ -34,7 +36,7 @@ pub(crate) fn append(catalogue: &mut Catalogue, turn: &Turn, to: Option<RequestI
     Some(Action::Append { messages, then: AfterAppend::Tombstone { to, topic } })
 }
 
-/// The response to a deletion whose tombstone is in the log, or not.
+/// Records the result of appending a tombstone and returns the response to the delete request.
 pub(crate) fn on_appended(
     catalogue: &mut Catalogue,
     turn: &Turn,
@@ -45,7 +47,8 @@ pub(crate) fn on_appended(
     catalogue.tombstones.on_appended(Arc::clone(&topic), end);
     if let Err(error) = result {
         let reason = format!(
-            "topic {topic} is deleted, but its timers, delayed messages and open transactions are not; delete it again: {error}"
+            "topic {topic} is deleted, but its timers, delayed messages and open transactions are not; delete it \
+             again: {error}"
         );
         tracing::warn!(broker = %turn.identity, reason, "tombstone not stored");
         return Error::Failed { reason }.to_response().into();

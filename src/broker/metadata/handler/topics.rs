@@ -1,4 +1,5 @@
-//! Topics: 17, 18, 21, 215, 300, 305, 343, 345, 351 (Java: `AdminBrokerProcessor`, `TopicConfigManager`).
+//! Handlers of the topic admin requests, codes 17, 18, 21, 215, 300, 305, 343, 345 and 351 (Java:
+//! `AdminBrokerProcessor`, `TopicConfigManager`).
 
 use std::sync::Arc;
 
@@ -37,15 +38,16 @@ use crate::broker::metadata::lookup::TOPICS_FULL;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::requests::body::decode_body;
 
-/// Queues of one topic; Java takes any number, and loops over all of them in many requests.
+/// Maximum number of queues per topic. Java accepts any number, but many requests loop over all queues.
 pub const QUEUES_MAX: i32 = 65_536;
 
-/// Topics or groups of one page of 21 and 201 (Java: `splitMetadataSize`); an answer must fit into one frame.
+/// Maximum number of topics or groups per page of requests 21 and 201 (Java: `splitMetadataSize`). A response must fit
+/// into one frame.
 pub(super) const PAGE_SIZE_MAX: usize = 2_000;
 
 impl Core {
-    /// DELETE_TOPIC_IN_BROKER: the topic, its queues, what groups have consumed of it, its statistics. A topic that is not in
-    /// the table may still have queues, so it is deleted as well, as in Java.
+    /// DELETE_TOPIC_IN_BROKER: deletes the topic with its queues, consumer offsets and stats. As in Java, this also
+    /// applies to a topic that is not in the table, because it may still have queues.
     pub(crate) fn delete_topic(
         &mut self,
         now: Millis,
@@ -72,14 +74,15 @@ impl Core {
         Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()).into())
     }
 
-    /// What there is of a topic besides its place in the table goes.
+    /// Deletes everything that belongs to a topic except its entry in the topic table.
     pub(in crate::broker) fn purge_topic(&mut self, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
         self.consumption.offsets.remove_topic(now, &topic);
         self.clear_topic_state(&topic, actions);
         actions.push(Action::DeleteTopic { topic });
     }
 
-    /// Whatever there is of it but its queues, and what groups have consumed of them.
+    /// Clears a topic's stats and its transaction, POP and lite state, and ends its long polls. Keeps its queues and
+    /// consumer offsets.
     pub(in crate::broker) fn clear_topic_state(&mut self, topic: &Arc<str>, actions: &mut Vec<Action>) {
         self.stats.remove_topic(topic);
         self.transactions.reset_counts(topic);
@@ -91,7 +94,7 @@ impl Core {
     }
 }
 
-/// Deletes retry topics with their topic or group. Their tombstones delete the queues at the slaves.
+/// Deletes the retry topics of a deleted topic or group. Their tombstones delete the queues on the slaves.
 pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
     let needs_tombstone = |topic: &&Arc<str>| core.ha.log.member.is_none() && core.metadata.topics.get(topic).is_some();
     let existing: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
@@ -103,7 +106,7 @@ pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<
 fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
     for topic in topics {
         core.metadata.topics.remove(now, &topic);
-        // In a DLedger group its queues and offsets go when that is committed.
+        // In a DLedger group, the queues and offsets are deleted only when the deletion is committed.
         if core.ha.log.member.is_none() {
             tracing::info!(broker = %core.turn.identity, %topic, "topic deleted");
             core.purge_topic(now, topic, actions);
@@ -134,7 +137,8 @@ pub(crate) fn update_topic(catalogue: &mut Catalogue, turn: &Turn, command: &Com
     Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()))
 }
 
-/// UPDATE_AND_CREATE_TOPIC_LIST: all of them or none. Java stops with success at the first one that is there already.
+/// UPDATE_AND_CREATE_TOPIC_LIST: applies all topics of the list, or none if one is invalid. (Java stops and reports
+/// success at the first topic that already exists.)
 pub(crate) fn update_topics(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
     let list: TopicConfigList = decode_body(command)?;
     let topics: Result<Vec<_>, Error> =
@@ -147,7 +151,7 @@ pub(crate) fn update_topics(catalogue: &mut Catalogue, turn: &Turn, command: &Co
     Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()))
 }
 
-/// The topic as it will stand in the table; its attributes come as changes (`+name`, `-name`).
+/// Validates a topic and returns it as it will be stored. The input has its attributes as changes (`+name`, `-name`).
 fn validate_topic(catalogue: &Catalogue, turn: &Turn, mut topic: TopicConfig) -> Result<TopicConfig, Error> {
     let name = topic.topic_name.as_str();
     topic_name::check_topic(name).map_err(|error| Error::TopicIllegal { reason: error.to_string() })?;
@@ -191,7 +195,7 @@ fn check_topic_capacity<'t>(
     Ok(())
 }
 
-/// GET_ALL_TOPIC_CONFIG: everything, or a page for clients that ask for pages.
+/// GET_ALL_TOPIC_CONFIG: returns all topics, or one page if the client uses pagination.
 pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
     let header = AllTopicConfigRequest::decode(&command.ext)?;
     let version = *catalogue.topics.version();
@@ -223,7 +227,7 @@ pub(crate) fn system_topic_list(catalogue: &Catalogue) -> Command {
     ok_json(&TopicList { broker_addr: None, topic_list: fixed.chain(broker_specific).collect() })
 }
 
-/// QUERY_TOPIC_CONSUME_BY_WHO: groups that subscribe to the topic now or have consumed of it.
+/// QUERY_TOPIC_CONSUME_BY_WHO: returns the groups that subscribe to the topic or have consumer offsets for it.
 pub(crate) fn groups_of_topic(
     clients: &Clients,
     consumption: &Consumption,
@@ -234,7 +238,7 @@ pub(crate) fn groups_of_topic(
     Ok(ok_json(&GroupList { group_list: groups.map(ToString::to_string).collect() }))
 }
 
-/// QUERY_TOPICS_BY_CONSUMER: topics the group has consumed of.
+/// QUERY_TOPICS_BY_CONSUMER: returns the topics for which the group has consumer offsets.
 pub(crate) fn topics_of_group(consumption: &Consumption, turn: &Turn, command: &Command) -> Result<Command, Error> {
     let group = GroupRequest::decode(&command.ext)?.group;
     let topic_list = consumption.offsets.topics_of(group).map(ToString::to_string).collect();
@@ -253,17 +257,19 @@ pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Res
     }))
 }
 
-/// A part of a table.
+/// One page of the topic or group table.
 pub(crate) struct PageRange {
-    /// Entries before it.
+    /// Index of the first entry.
     pub(crate) first: usize,
-    /// Entries of it at most.
+    /// Maximum number of entries.
     pub(crate) size: usize,
 }
 
-/// Which part of a table a client asks for: all of it when it does not know pages; from the start again when the table has
-/// changed since its first page (`TopicConfigManager.subTopicConfigTable`). A single last entry comes with the page before
-/// it: Java's client stops one short of the end.
+/// Returns the page of a table that a client requests (`TopicConfigManager.subTopicConfigTable`).
+///
+/// A client without pagination gets the whole table. If the table has changed since the client's first page, paging
+/// restarts from the beginning. If only one entry would remain, it is added to this page, because the Java client stops
+/// one entry before the end.
 pub(crate) fn requested_page(
     version: DataVersion,
     total: usize,

@@ -1,11 +1,11 @@
-//! What is counted of one topic, and of one topic and group.
+//! Counters per topic and per topic-group pair.
 
 use super::series::Series;
 
 /// `message_type` of the metrics (Java: `TopicMessageType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MessageKind {
-    /// None of the others.
+    /// A message of none of the other kinds.
     Normal,
     /// With a sharding key.
     Fifo,
@@ -18,7 +18,7 @@ pub enum MessageKind {
 }
 
 impl MessageKind {
-    /// All of them.
+    /// All message kinds.
     pub const ALL: [MessageKind; 5] =
         [MessageKind::Normal, MessageKind::Fifo, MessageKind::Delay, MessageKind::Transaction, MessageKind::Priority];
 
@@ -53,7 +53,7 @@ impl SizeHistogram {
         self.sum += bytes;
     }
 
-    /// Puts.
+    /// Returns the number of puts.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
@@ -80,7 +80,7 @@ impl KindCounts {
     }
 }
 
-/// What is counted per topic.
+/// Counters of one topic.
 #[derive(Debug, Default)]
 pub struct TopicStats {
     pub(super) put_nums: Series,
@@ -90,7 +90,7 @@ pub struct TopicStats {
 }
 
 impl TopicStats {
-    /// Whether it has series of its own in the metrics.
+    /// Returns whether the topic has its own series in the metrics.
     #[must_use]
     pub fn has_own_series(&self) -> bool {
         self.has_own_series
@@ -103,22 +103,22 @@ impl TopicStats {
     }
 }
 
-/// What became of messages at consumers, since the start.
+/// Consumption totals since the broker started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupTotals {
-    /// Messages handed out.
+    /// Messages delivered.
     pub messages: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// Messages given back.
+    /// Messages that consumers sent back.
     pub sent_back: u64,
     /// Messages that went to the dead letter queue.
     pub dead_lettered: u64,
     /// Checkpoints of popped messages that were written.
     pub checkpoints: u64,
-    /// Messages of those that were acknowledged or got another invisible time.
+    /// Popped messages that were acknowledged or whose invisible time was changed.
     pub acks: u64,
-    /// And those that went to the retry topic.
+    /// Popped messages that were revived to the retry topic.
     pub revived: u64,
 }
 
@@ -134,7 +134,7 @@ impl GroupTotals {
     }
 }
 
-/// What is counted per topic and group.
+/// Counters of one topic-group pair.
 #[derive(Debug, Default)]
 pub struct GroupStats {
     pub(super) get_nums: Series,
@@ -147,13 +147,13 @@ pub struct GroupStats {
 }
 
 impl GroupStats {
-    /// Whether it has series of its own in the metrics.
+    /// Returns whether the pair has its own series in the metrics.
     #[must_use]
     pub fn has_own_series(&self) -> bool {
         self.has_own_series
     }
 
-    /// Everything since the start.
+    /// Returns the totals since the broker started.
     #[must_use]
     pub fn totals(&self) -> GroupTotals {
         self.totals

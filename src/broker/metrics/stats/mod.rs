@@ -22,21 +22,21 @@ use crate::broker::offsets::TopicGroup;
 pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, SizeHistogram, TopicStats};
 use series::{DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, Series};
 
-/// Names of the series as `mqadmin statsAll` and the dashboard ask for them (Java: `Stats`).
+/// Names of the series that `mqadmin statsAll` and the dashboard request (Java: `Stats`).
 pub mod name {
     /// Messages stored per topic.
     pub const TOPIC_PUT_NUMS: &str = "TOPIC_PUT_NUMS";
     /// Bytes stored per topic.
     pub const TOPIC_PUT_SIZE: &str = "TOPIC_PUT_SIZE";
-    /// Messages handed out per `topic@group`.
+    /// Messages delivered per `topic@group`.
     pub const GROUP_GET_NUMS: &str = "GROUP_GET_NUMS";
-    /// Bytes handed out per `topic@group`.
+    /// Bytes delivered per `topic@group`.
     pub const GROUP_GET_SIZE: &str = "GROUP_GET_SIZE";
-    /// Messages given back per `topic@group`.
+    /// Messages sent back per `topic@group`.
     pub const SNDBCK_PUT_NUMS: &str = "SNDBCK_PUT_NUMS";
     /// Messages stored, key = cluster name.
     pub const BROKER_PUT_NUMS: &str = "BROKER_PUT_NUMS";
-    /// Messages handed out, key = cluster name.
+    /// Messages delivered, key = cluster name.
     pub const BROKER_GET_NUMS: &str = "BROKER_GET_NUMS";
     /// Checkpoints of pops per `topic@group`.
     pub const GROUP_CK_NUMS: &str = "GROUP_CK_NUMS";
@@ -49,21 +49,21 @@ pub mod name {
 }
 
 const MINUTE_MILLIS: i64 = 60_000;
-/// The windows of `putTps` and its like.
+/// The windows of `putTps` and the other rates.
 const RATE_WINDOWS_MILLIS: [i64; 3] = [10_000, 60_000, 600_000];
-/// Samples every 10 s that reach back ten minutes.
+/// Number of samples, taken every 10 s, needed to cover ten minutes.
 const RECENT_SAMPLES_MAX: usize = 62;
-/// Topics that have series of their own in the metrics, first come first served; the others share theirs.
+/// Maximum number of topics with their own series, first come, first served. All other topics share one set of series.
 pub const TOPIC_SERIES_MAX: usize = 1_000;
-/// The same of pairs of topic and group.
+/// Maximum number of topic-group pairs with their own series. All other pairs share one set of series.
 pub const PAIR_SERIES_MAX: usize = 2_000;
 const IDLE_EXPIRY_MILLIS: i64 = 2 * 24 * HOUR_MILLIS;
 
-/// Upper bounds of the buckets of `putMessageDistributeTime` in milliseconds, exclusive but for the first; a last bucket is
-/// above them (Java: `StoreStatsService`).
+/// Upper bounds of the buckets of `putMessageDistributeTime` in milliseconds. All but the first are exclusive, and one
+/// more bucket takes larger values (Java: `StoreStatsService`).
 pub const PUT_MILLIS_BOUNDS: [i64; 12] = [0, 10, 50, 100, 200, 500, 1_000, 2_000, 3_000, 4_000, 5_000, 10_000];
 
-/// How long puts took: the write of their batch to the page cache and, where the producer waits for it, the sync.
+/// Histogram of put latency: the batch's write to the page cache, plus the fsync if the producer waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PutLatency {
     /// Puts in each bucket of [`PUT_MILLIS_BOUNDS`] and above, not cumulated.
@@ -87,15 +87,16 @@ impl PutLatency {
         self.max_millis = self.max_millis.max(millis);
     }
 
-    /// Puts.
+    /// Returns the number of puts.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// A bound that the `share` (0 to 1) of all puts stays below, in milliseconds; the longest put for the last bucket.
+    /// Returns an upper bound in milliseconds for the quantile `share` (0 to 1). In the last bucket, that is the
+    /// longest put.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
+    #[expect(clippy::cast_precision_loss, reason = "the value is only displayed")]
     pub fn quantile(&self, share: f64) -> f64 {
         let target = self.count() as f64 * share;
         let mut cumulative = 0.0;
@@ -112,20 +113,20 @@ impl PutLatency {
 /// All counts of a broker.
 #[derive(Debug, Default)]
 pub struct Stats {
-    /// Not in order: every put looks its topic up, and of ten thousand a tree compares fourteen.
+    /// A hash map, because every put looks up its topic and a tree of 10,000 topics would need 14 comparisons.
     topics: HashMap<Arc<str>, Box<TopicStats>>,
     groups: BTreeMap<TopicGroup, GroupStats>,
     topic_series: usize,
     pair_series: usize,
-    /// What was stored in topics without series of their own.
+    /// Combined counts of the topics without their own series.
     other_topics: [KindCounts; MessageKind::ALL.len()],
-    /// The same of pairs of topic and group.
+    /// Combined totals of the topic-group pairs without their own series.
     other_pairs: GroupTotals,
     /// Messages stored.
     pub put: Series,
-    /// Messages handed out.
+    /// Messages delivered.
     pub delivered: Series,
-    /// Pulls that found messages, and pulls that did not.
+    /// Pulls that found messages.
     pub pulls_found: Series,
     /// Pulls that found nothing.
     pub pulls_missed: Series,
@@ -139,7 +140,7 @@ pub struct Stats {
     put_latency_minute: PutLatency,
     put_latency_last_minute: Option<PutLatency>,
     minute_started_at: Option<Moment>,
-    /// The last ten minutes, oldest first.
+    /// Samples of the totals over the last ten minutes, oldest first.
     recent: VecDeque<(Moment, Totals)>,
     /// Totals at the last two midnights, for "today" and "yesterday".
     daily_totals: DailyTotals,
@@ -148,12 +149,12 @@ pub struct Stats {
     sampled_hour: Option<Moment>,
 }
 
-/// What was counted in all.
+/// Broker-wide totals since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Messages stored.
     pub put: u64,
-    /// Messages handed out.
+    /// Messages delivered.
     pub delivered: u64,
     /// Pulls that found messages.
     pub pulls_found: u64,
@@ -161,46 +162,47 @@ pub struct Totals {
     pub pulls_missed: u64,
 }
 
-/// Totals at midnight (`msgPutTotalYesterdayMorning` and its like).
+/// Totals at midnight (`msgPutTotalYesterdayMorning` and similar values).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DailyTotals {
     /// Messages stored before yesterday's midnight.
     pub put_yesterday: u64,
     /// Messages stored before today's midnight.
     pub put_today: u64,
-    /// Messages handed out before yesterday's midnight.
+    /// Messages delivered before yesterday's midnight.
     pub delivered_yesterday: u64,
-    /// Messages handed out before today's midnight.
+    /// Messages delivered before today's midnight.
     pub delivered_today: u64,
     day: i64,
 }
 
 impl Stats {
-    /// Counts a put that is over, by how long the write of its batch took.
+    /// Records the latency of a finished put, which is the duration of its batch's write.
     pub fn record_put_latency(&mut self, elapsed: Duration) {
         self.record_put_latency_millis(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));
     }
 
-    /// Counts a put that is over, by milliseconds.
+    /// Records the latency of a finished put in milliseconds.
     pub fn record_put_latency_millis(&mut self, millis: i64) {
         self.put_latency.add(millis);
         self.put_latency_minute.add(millis);
     }
 
-    /// How long all puts took.
+    /// Returns the latency of all puts since startup.
     #[must_use]
     pub fn put_latency(&self) -> &PutLatency {
         &self.put_latency
     }
 
-    /// How long the puts of the last whole minute took, which is what Java's `putMessageDistributeTime` and `putLatency99`
-    /// say; before a minute is over, those there were.
+    /// Returns the put latency of the last complete minute, as Java's `putMessageDistributeTime` and `putLatency99` do.
+    /// During the first minute, it covers the puts so far.
     #[must_use]
     pub fn put_latency_last_minute(&self) -> &PutLatency {
         self.put_latency_last_minute.as_ref().unwrap_or(&self.put_latency_minute)
     }
 
-    /// Counts one put of `messages` (at least one) with `bytes` in all; without a kind it is left out of the metrics by message type.
+    /// Counts one put of `messages` (at least one) with `bytes` in all; without a kind it is left out of the metrics by
+    /// message type.
     pub fn put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
         self.put.add(now, messages);
         self.put_bytes += bytes;
@@ -214,19 +216,19 @@ impl Stats {
         }
     }
 
-    /// The same for what an append has stored.
+    /// Counts the messages that an append stored as one put.
     pub fn record_append(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, appended: &Appended) {
         self.put(now, topic, kind, appended.physical.len() as u64, appended.bytes());
     }
 
-    /// Counts messages that were handed out.
+    /// Counts messages that were delivered to a consumer.
     pub fn record_delivery(&mut self, now: Moment, topic: &Arc<str>, group: &Arc<str>, messages: u64, bytes: u64) {
         let counts = self.add_group_totals(topic, group, &GroupTotals { messages, bytes, ..GroupTotals::default() });
         counts.get_nums.add(now, messages);
         counts.get_size.add(now, bytes);
     }
 
-    /// Counts a message that a consumer gave back, to be tried again or, when it is `dead`, for the dead letter queue.
+    /// Counts a message that a consumer sent back, for a retry or, if `is_dead_letter`, for the dead letter queue.
     pub fn record_send_back(&mut self, now: Moment, topic: &Arc<str>, group: &Arc<str>, is_dead_letter: bool) {
         let delta = GroupTotals { sent_back: 1, dead_lettered: u64::from(is_dead_letter), ..GroupTotals::default() };
         self.add_group_totals(topic, group, &delta).send_back.add(now, 1);
@@ -268,33 +270,34 @@ impl Stats {
         counts
     }
 
-    /// A topic that is probably used has series from now on, if there is a place, so that its first messages are seen as a growth from 0.
+    /// Creates the series of a topic that is likely in use, if a slot is free, so that its first messages show as an
+    /// increase from 0.
     pub fn preregister_topic(&mut self, topic: &Arc<str>, is_likely_used: impl FnOnce() -> bool) {
         if self.topic_series < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
             self.topics.insert(Arc::clone(topic), new_topic(&mut self.topic_series));
         }
     }
 
-    /// The same of a topic and a group that consumes it.
+    /// Like `preregister_topic`, for a topic and a group that consumes it.
     pub fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
         if self.pair_series < PAIR_SERIES_MAX && !self.groups.contains_key(pair) && is_likely_used() {
             self.groups.insert(pair.clone(), new_pair(&mut self.pair_series));
         }
     }
 
-    /// Topics and pairs without series of their own.
+    /// Returns the number of topics and topic-group pairs without their own series.
     #[must_use]
     pub fn aggregated_series(&self) -> usize {
         self.topics.len() + self.groups.len() - self.topic_series - self.pair_series
     }
 
-    /// What was stored in topics without series of their own, by [`MessageKind`].
+    /// Returns the combined counts of the topics without their own series, indexed by [`MessageKind`].
     #[must_use]
     pub fn other_topics(&self) -> &[KindCounts; MessageKind::ALL.len()] {
         &self.other_topics
     }
 
-    /// What became of messages of pairs without series of their own.
+    /// Returns the combined totals of the topic-group pairs without their own series.
     #[must_use]
     pub fn other_pairs(&self) -> GroupTotals {
         self.other_pairs
@@ -311,12 +314,13 @@ impl Stats {
         self.topics.iter().map(|(name, stats)| (name, &**stats))
     }
 
-    /// The counts of every topic and group behind `after`.
+    /// Iterates over the counts of the topic-group pairs that sort after `after`.
     pub fn groups(&self, after: Option<&TopicGroup>) -> impl Iterator<Item = (&TopicGroup, &GroupStats)> {
         self.groups.range((after.map_or(Unbounded, Excluded), Unbounded))
     }
 
-    /// A series by its Java name and key; `None` for a name we do not keep or a key that saw nothing.
+    /// Finds a series by its Java name and key. Returns `None` if the name is unsupported or nothing was counted for
+    /// the key.
     #[must_use]
     pub fn find(&self, series: &str, key: &str) -> Option<&Series> {
         let topic = || self.topics.get(key).map(|stats| &**stats);
@@ -354,7 +358,7 @@ impl Stats {
         self.recount_series();
     }
 
-    /// Some were forgotten: as many new ones may have series of their own.
+    /// Recounts the used series slots after a removal, so that new keys can take the freed ones.
     fn recount_series(&mut self) {
         self.topic_series = self.topics.values().filter(|stats| stats.has_own_series).count();
         self.pair_series = self.groups.values().filter(|stats| stats.has_own_series).count();
@@ -366,9 +370,10 @@ impl Stats {
         self.daily_totals
     }
 
-    /// Per second over the last 10 s, 60 s and 600 s, or over what there is of them.
+    /// Returns a counter's rate per second over the last 10 s, 60 s and 600 s, or over the available samples if they
+    /// cover less.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "rates for people")]
+    #[expect(clippy::cast_precision_loss, reason = "the rates are only displayed")]
     pub fn rates(&self, now: Moment, counter: impl Fn(&Totals) -> u64) -> [f64; 3] {
         let current = counter(&self.totals());
         RATE_WINDOWS_MILLIS.map(|window| {
@@ -394,8 +399,8 @@ impl Stats {
         self.sampled_seconds.map_or_else(Moment::default, |last| last.plus(MINUTE_WINDOW_SAMPLE_MILLIS))
     }
 
-    /// Takes the samples that are due; `day` is the number of the local day. `has_occurred` says whether a topic still exists, or a group's progress
-    /// in it.
+    /// Takes the samples that are due. `day` is the number of the local day. `exists` reports whether a topic, or a
+    /// group's offsets in it, still exist.
     pub fn run_maintenance(&mut self, now: Moment, day: i64, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         self.roll_day(day);
         let has_elapsed = |last: Option<Moment>, millis| last.is_none_or(|last| now.since(last) >= millis);
@@ -435,7 +440,7 @@ impl Stats {
         }
     }
 
-    /// Whatever is gone goes; of what is only idle the totals stay.
+    /// Drops the windows of idle keys. Their totals are kept unless the topic or pair no longer exists.
     fn expire_idle(&mut self, now: Moment, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         let is_idle = |series: &Series| !series.is_used() || now.since(series.last_updated()) >= IDLE_EXPIRY_MILLIS;
         self.topics.retain(|topic, stats| {
@@ -486,7 +491,7 @@ fn new_pair(series_count: &mut usize) -> GroupStats {
     GroupStats { has_own_series: try_take_slot(series_count, PAIR_SERIES_MAX), ..GroupStats::default() }
 }
 
-/// Takes a place, if there is one.
+/// Takes a series slot and returns true, or returns false if none is free.
 fn try_take_slot(used: &mut usize, limit: usize) -> bool {
     let is_free = *used < limit;
     *used += usize::from(is_free);
@@ -565,11 +570,11 @@ mod tests {
         assert_eq!((hidden(&stats), others(&stats)), (vec![format!("t{TOPIC_SERIES_MAX}")], 1));
         stats.remove_topic("t0");
         put(&mut stats, 2, "new", 1);
-        assert_eq!(hidden(&stats), [format!("t{TOPIC_SERIES_MAX}")], "those that are counted stay where they are");
+        assert_eq!(hidden(&stats), [format!("t{TOPIC_SERIES_MAX}")], "existing topics keep their series assignment");
         put(&mut stats, 2, "newer", 1);
         assert_eq!((hidden(&stats).len(), others(&stats)), (2, 2));
         stats.remove_topic("newer");
-        assert_eq!((hidden(&stats).len(), others(&stats)), (1, 2), "what was counted for the others stays counted");
+        assert_eq!((hidden(&stats).len(), others(&stats)), (1, 2), "the aggregated total must not decrease");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! One counted thing over Java's three windows (`StatsItem`), pure.
+//! A counter with Java's minute, hour and day windows (`StatsItem`).
 //!
 //! Samples are taken every 10 s, 10 min and 1 h; a window is the difference between its newest and its oldest sample.
 
@@ -35,7 +35,7 @@ impl Window {
         }
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "rates for people")]
+    #[expect(clippy::cast_precision_loss, reason = "the rates are only displayed")]
     fn read(&self) -> BrokerStatsItem {
         let (Some(first), Some(last)) = (self.samples.front(), self.samples.back()) else {
             return BrokerStatsItem::default();
@@ -51,13 +51,14 @@ impl Window {
     }
 }
 
-/// One counted thing.
+/// A counter with its sampled windows.
 #[derive(Debug, Default)]
 pub struct Series {
     value: u64,
     times: u64,
     last_updated: Moment,
-    /// Apart, so that the counts of a topic, which every send changes, lie side by side. None of what was never counted.
+    /// Boxed so that a topic's counters, which every send updates, stay close together in memory. `None` until a used
+    /// series is first sampled.
     windows: Option<Box<Windows>>,
 }
 
@@ -69,14 +70,14 @@ struct Windows {
 }
 
 impl Series {
-    /// Counts `value` once.
+    /// Adds `value` as one event.
     pub fn add(&mut self, now: Moment, value: u64) {
         self.value += value;
         self.times += 1;
         self.last_updated = now;
     }
 
-    /// All that was ever counted.
+    /// Returns the sum of all values added.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.value

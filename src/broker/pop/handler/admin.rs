@@ -1,4 +1,5 @@
-//! Holds the response to a deletion or an offset reset until its effects on POP consumers are safe in the commit log.
+//! Admin response handling. The response to a deletion or an offset reset is held until its effects on POP consumers
+//! are durable in the commit log.
 
 use super::goal;
 use super::reached;
@@ -14,13 +15,13 @@ use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 
-/// How long a response waits for its records to be appended. Tools give up after 5 s.
+/// How long a response waits for its records to be appended. Admin tools time out after 5 s.
 const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 
-/// The response to this request is to pass through [`hold_response`].
+/// Registers a request whose response must pass through [`hold_response`].
 ///
 /// # Errors
-/// [`Error::Busy`] at a master that cannot end leases now, because it is joining its group or is fenced.
+/// [`Error::Busy`] at a master that cannot end leases now, because it is in the pre-online phase or is fenced.
 pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
     if !core.ha.is_delivering(&core.turn) {
         if !core.turn.is_slave()
@@ -37,12 +38,13 @@ pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
         None => vec![ConfigFile::offsets(&core.turn.config.store), ConfigFile::Topics],
     };
     core.pop.admin_responses.expect(to, ExpectedResponse { service_id, files });
-    // The offsets are due now, so that they are written together with the other tables.
+    // Save the offsets now, so that they are written together with the other tables.
     core.responses.files.save_offsets_now(core.turn.time.steady, &core.turn.config);
     Ok(())
 }
 
-/// Takes an expected response that the rest of the broker would send now. Returns it if it is a refusal, which promises nothing.
+/// Holds an expected response that the broker would otherwise send now. An error response promises nothing, so it is
+/// returned for sending at once.
 pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Option<Command> {
     let expected = core.pop.admin_responses.take_expected(to).filter(|_| response.code == response::SUCCESS);
     let Some(ExpectedResponse { service_id, mut files }) = expected else { return Some(response) };
@@ -59,7 +61,7 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
     None
 }
 
-/// Passes on the responses whose records are in the log. Runs at the end of a turn, after its last append.
+/// Releases the held responses whose records are in the commit log. Runs at the end of a turn, after its last append.
 pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
         let has_offsets = !core.consumption.offsets.has_unlogged() || core.ha.next_offsets_record_at > held.since;
@@ -77,17 +79,18 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     }
 }
 
-/// The records of POP end at `journal_end`. Those with the offsets of a DLedger group may be anywhere in the log.
+/// Sends a held response once its records are durable. The POP records end at `journal_end`; the offset records of a
+/// DLedger group may be anywhere in the log.
 fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: PhysicalOffset, actions: &mut Vec<Action>) {
     let (mut goal, log_end) = (goal(core), core.turn.view.log_range().1);
     let own_end = journal_end.max(core.metadata.tombstones.latest_end().min(log_end));
     let required_end = if core.ha.dledger_member().is_some() { log_end } else { own_end };
-    // Also with ASYNC_FLUSH, because the tables are on disk already.
+    // Flush even with ASYNC_FLUSH, because the changed tables are already on disk.
     if !goal.commit && core.turn.view.flushed() < required_end {
         goal.flush = true;
         actions.push(Action::FlushLog);
     }
-    // Responses wait in the order of the log.
+    // Waiting responses are queued in commit log order, so this one waits for the current end of the log.
     let end = if reached(core, goal) >= required_end { PhysicalOffset(0) } else { log_end };
     respond_when(core, vec![(held.to, held.response)], (goal, end), actions);
 }

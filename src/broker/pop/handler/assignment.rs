@@ -1,7 +1,9 @@
-//! Load balancing at the broker: QUERY_ASSIGNMENT (400), SET_MESSAGE_REQUEST_MODE (401) (Java: `QueryAssignmentProcessor`).
+//! Server-side load balancing: QUERY_ASSIGNMENT (400), SET_MESSAGE_REQUEST_MODE (401) (Java:
+//! `QueryAssignmentProcessor`).
 //!
 //! ```text
-//! the group's members and mode, from the core --Share--> the topic's route, from a NameServer --> the client's queues of all brokers
+//! group members and request mode --> ClientAssignment --+--> the client's queues on all brokers
+//! topic route, from a NameServer -----------------------'
 //! ```
 
 use std::collections::BTreeMap;
@@ -26,16 +28,16 @@ use crate::protocol::command::Command;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
-/// The id under which a client pops all queues of a broker.
+/// The queue id with which a client pops all queues of a broker.
 const ALL_QUEUES: i32 = -1;
 
-/// Queues of a topic on all brokers that are shared out.
+/// Maximum number of queues of one topic, across all brokers, that are assigned.
 const QUEUES_MAX: usize = 1 << 16;
 
-/// A client's share of a topic, whichever queues that has.
+/// The rule that selects a client's queues of a topic. It is applied once the topic's route is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientAssignment {
-    /// The topic.
+    /// The topic whose queues are assigned.
     pub topic: String,
     mode: MessageRequestMode,
     rule: AllocationRule,
@@ -43,12 +45,12 @@ pub struct ClientAssignment {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AllocationRule {
-    /// It keeps what it has.
+    /// The client keeps its current assignment.
     KeepCurrent,
     NoQueues,
     EveryQueue,
     EveryBroker,
-    /// The queues of member `place` of `members`, and those of so many `neighbours` behind it.
+    /// The queues of member `member_index` out of `members`, plus those of the next `neighbours` members.
     Subset {
         strategy: Strategy,
         member_index: usize,
@@ -59,14 +61,14 @@ enum AllocationRule {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Strategy {
-    /// AVG: a run of queues each, the longer runs first.
+    /// AVG: each member gets a contiguous range of queues, and the first members get the longer ranges.
     Average,
-    /// AVG_BY_CIRCLE: as cards are dealt.
+    /// AVG_BY_CIRCLE: queues are assigned round-robin.
     AverageByCircle,
 }
 
 impl Strategy {
-    /// The member that gets queue `index` of `queues`.
+    /// Returns the index of the member that gets queue `index` out of `queues`.
     fn owner(self, index: usize, queues: usize, members: usize) -> usize {
         let (per_member, remainder) = (queues / members, queues % members);
         match self {
@@ -78,7 +80,7 @@ impl Strategy {
 }
 
 impl ClientAssignment {
-    /// The answer. Without a route the client keeps what it has.
+    /// Builds the QUERY_ASSIGNMENT response. Without a route, the client keeps its current assignment.
     #[must_use]
     pub fn to_response(&self, route: Option<&TopicRouteData>) -> Command {
         let assign = |(broker, queue_id): (&str, i32)| MessageQueueAssignment {
@@ -104,7 +106,7 @@ impl AllocationRule {
                 queues.dedup_by_key(|(broker, _)| *broker);
                 queues.into_iter().map(|(broker, _)| (broker, ALL_QUEUES)).collect()
             }
-            // Nobody who pops is left without a queue.
+            // Every POP consumer gets a queue, even if there are more consumers than queues.
             AllocationRule::Subset { member_index, members, neighbours: 1.., .. } if members > count => {
                 vec![queues[member_index.checked_rem(count)?]]
             }
@@ -117,7 +119,7 @@ impl AllocationRule {
     }
 }
 
-/// Broker names and queue ids, in order.
+/// Returns the readable queues of a route as sorted pairs of broker name and queue id.
 fn readable_queues(route: &TopicRouteData) -> Vec<(&str, i32)> {
     let brokers = route.queue_datas.iter().filter(|broker| perm::is_readable(broker.perm));
     let queues = brokers.flat_map(|broker| (0..broker.read_queue_nums).map(|id| (&*broker.broker_name, id)));
@@ -126,7 +128,7 @@ fn readable_queues(route: &TopicRouteData) -> Vec<(&str, i32)> {
     queues
 }
 
-/// QUERY_ASSIGNMENT.
+/// Handles QUERY_ASSIGNMENT.
 pub(crate) fn query_assignment(
     clients: &Clients,
     consumption: &Consumption,
@@ -152,7 +154,7 @@ pub(crate) fn query_assignment(
     Ok(ClientAssignment { topic: query.topic, mode, rule })
 }
 
-/// `sharing` is none for a client that pulls.
+/// Returns the allocation rule for a clustering consumer. `share_queue_num` is `None` for a client in pull mode.
 fn subset_rule(clients: &Clients, query: &QueryAssignmentRequest, share_queue_num: Option<usize>) -> AllocationRule {
     let strategy = match &*query.strategy_name {
         "AVG" => Strategy::Average,
@@ -175,7 +177,7 @@ fn subset_rule(clients: &Clients, query: &QueryAssignmentRequest, share_queue_nu
     })
 }
 
-/// SET_MESSAGE_REQUEST_MODE.
+/// Handles SET_MESSAGE_REQUEST_MODE.
 pub(crate) fn set_mode(
     catalogue: &mut Catalogue,
     consumption: &mut Consumption,
@@ -203,7 +205,7 @@ mod tests {
     use crate::broker::testing::{Bench, command};
     use crate::protocol::codes::request;
 
-    /// The queues of each of so many members, among five queues of two brokers.
+    /// Returns the queues assigned to each of `members` consumers, out of five queues on two brokers.
     fn assignments(members: u64, strategy: &str, share_queue_num: Option<i32>) -> Vec<String> {
         let mut bench = Bench::new();
         bench.create_topic("t");
@@ -220,7 +222,7 @@ mod tests {
             );
             bench.send(command(request::QUERY_ASSIGNMENT, &[], query));
             let Some(Action::QueryAssignment { assignment, .. }) = bench.outside.pop() else {
-                panic!("no route is asked for")
+                panic!("the broker did not query the route")
             };
             let queues = assignment.rule.select(vec![("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1)]);
             queues.map_or("as before".to_owned(), |assigned| {

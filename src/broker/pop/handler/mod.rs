@@ -1,5 +1,5 @@
-//! Connects POP to the broker: the role decides whether the POP service runs, and its responses wait for durability
-//! like all others.
+//! The interface between POP and the rest of the broker. The broker's role decides whether the POP service runs, and
+//! POP responses wait for durability like all others.
 
 pub(crate) mod admin;
 pub mod assignment;
@@ -21,19 +21,18 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Appended;
 
-/// A request waits so long for the log to be read, less than clients wait for the answer.
+/// How long a request waits for the revive topic to be replayed. This is shorter than the clients' request timeout.
 const DEFERRED_TIMEOUT_MILLIS: i64 = 1_500;
 
-/// Requests that may wait for that.
+/// Maximum number of requests that wait for the revive topic to be replayed.
 const DEFERRED_REQUESTS_MAX: usize = 10_000;
 
 fn split_core<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut PopState, Context<'a>) {
-    let Core { pop: pops, turn, metadata: catalogue, consumption: Consumption { offsets, filters, .. }, stats, .. } =
-        core;
-    (pops, Context { turn, catalogue, offsets, filters, stats, effects: actions })
+    let Core { pop, turn, metadata: catalogue, consumption: Consumption { offsets, filters, .. }, stats, .. } = core;
+    (pop, Context { turn, catalogue, offsets, filters, stats, effects: actions })
 }
 
-/// Takes a request of POP; its answer comes with the upkeep, or later.
+/// Accepts a POP request. Its response is produced by `run_maintenance`, in this turn or a later one.
 pub fn handle_request(
     core: &mut Core,
     to: RequestId,
@@ -44,16 +43,16 @@ pub fn handle_request(
     if !core.ha.may_start_deliveries(&core.turn) {
         return Err(Error::PopOnSlave { broker: core.turn.identity.name.clone() });
     }
-    let (pops, mut cx) = split_core(core, actions);
-    match &mut pops.service {
+    let (pop, mut cx) = split_core(core, actions);
+    match &mut pop.service {
         Some(service) if service.is_loaded => {
             service.is_handed_over = false;
             service.handle_request(to, client, command, &mut cx)
         }
-        _ if pops.deferred_requests.len() >= DEFERRED_REQUESTS_MAX => Err(not_loaded()),
+        _ if pop.deferred_requests.len() >= DEFERRED_REQUESTS_MAX => Err(not_loaded()),
         _ => {
             let until = cx.turn.time.steady.plus(DEFERRED_TIMEOUT_MILLIS);
-            pops.deferred_requests.push_back(DeferredRequest {
+            pop.deferred_requests.push_back(DeferredRequest {
                 to,
                 client: client.clone(),
                 command: std::mem::take(command),
@@ -64,45 +63,45 @@ pub fn handle_request(
     }
 }
 
-/// A scan has ended.
+/// Passes the result of a store scan to the run of the POP service that started it.
 pub fn scanned(core: &mut Core, scanned: PopScanResult, actions: &mut Vec<Action>) {
-    let (pops, mut cx) = split_core(core, actions);
-    if let Some(service) = pops.service_by_id(scanned.service_id) {
+    let (pop, mut cx) = split_core(core, actions);
+    if let Some(service) = pop.service_by_id(scanned.service_id) {
         service.on_scan_result(scanned.output, &mut cx);
     }
 }
 
-/// Does what follows from the requests and scans of a turn, and from the time.
+/// Applies the effects of this turn's requests and scans, and handles deadlines that have passed.
 pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     let (delivers, first_new_action) = (core.ha.is_delivering(&core.turn), actions.len());
-    let (pops, mut cx) = split_core(core, actions);
-    pops.apply_role(delivers, &mut cx);
-    if let Some(service) = &mut pops.service {
+    let (pop, mut cx) = split_core(core, actions);
+    pop.apply_role(delivers, &mut cx);
+    if let Some(service) = &mut pop.service {
         service.read_log(&mut cx);
-        if let Some(content) = pops.order_file.take_if(|_| service.is_loaded) {
+        if let Some(content) = pop.order_file.take_if(|_| service.is_loaded) {
             service.import_order_info(&content, &cx);
         }
-        if service.is_loaded && !pops.handovers.is_empty() {
-            std::mem::take(&mut pops.handovers)
+        if service.is_loaded && !pop.handovers.is_empty() {
+            std::mem::take(&mut pop.handovers)
                 .into_values()
                 .flatten()
                 .for_each(|record| service.apply_handover_record(record, &mut cx));
         }
     }
-    pops.serve_deferred(&mut cx);
-    if pops
+    pop.serve_deferred(&mut cx);
+    if pop
         .service
         .as_ref()
-        .is_none_or(|service| !service.is_loaded || service.is_idle() && pops.admin_changes.is_empty())
+        .is_none_or(|service| !service.is_loaded || service.is_idle() && pop.admin_changes.is_empty())
     {
         return;
     }
     let progress = progress(core);
-    let (PopState { service: Some(service), admin_changes: notices, .. }, mut cx) = split_core(core, actions) else {
+    let (PopState { service: Some(service), admin_changes, .. }, mut cx) = split_core(core, actions) else {
         return;
     };
-    service.run_maintenance(notices, progress, &mut cx);
-    // An ack that comes twice writes nothing, and promises as much as the first one.
+    service.run_maintenance(admin_changes, progress, &mut cx);
+    // A duplicate ack writes no record, but its response must wait for the same durability as the first ack's.
     let (responses, is_safe) =
         (std::mem::take(&mut service.journal.responses), service.journal.end <= progress.acknowledged_end);
     let end = if is_safe { PhysicalOffset(0) } else { core.turn.view.log_range().1 };
@@ -110,10 +109,10 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     append_metadata_changes(&mut core.metadata, &core.ha, &core.turn, core.turn.time.wall, first_new_action, actions);
 }
 
-/// An append has ended.
+/// Handles the result of an append that the POP service requested.
 pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, Error>, actions: &mut Vec<Action>) {
-    let (pops, mut cx) = split_core(core, actions);
-    match (tag.purpose, pops.service_by_id(tag.service_id), result) {
+    let (pop, mut cx) = split_core(core, actions);
+    match (tag.purpose, pop.service_by_id(tag.service_id), result) {
         (AppendPurpose::Record { queue, responses }, Some(service), Ok(appended_at)) => {
             if let Some(queue) = queue {
                 service.revive_log.on_appended(queue, appended_at.queue_offset);
@@ -124,9 +123,10 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
         (AppendPurpose::Record { responses, .. }, service, result) => {
             let error = result.err().unwrap_or_else(not_loaded);
             if service.is_some() {
-                tracing::warn!(broker = %cx.turn.identity, %error, "pops and acks not written; goes on with what the log has");
-                pops.stop_service(cx.turn, cx.effects);
-                pops.paused_until = Some(cx.turn.time.steady.plus(RETRY_MILLIS));
+                tracing::warn!(broker = %cx.turn.identity, %error, "cannot write POP checkpoints and acks; restarting the POP service from the state in the commit \
+                     log");
+                pop.stop_service(cx.turn, cx.effects);
+                pop.paused_until = Some(cx.turn.time.steady.plus(RETRY_MILLIS));
             }
             actions.extend(responses.into_iter().map(|(to, _)| Action::Reply { to, response: error.to_response() }));
         }
@@ -140,10 +140,11 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
     }
 }
 
-/// The oldest place of the log that messages in flight need.
+/// Returns the lowest commit log offset that retention must keep for in-flight messages.
 pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
     let Some(service) = core.pop.service.as_ref().filter(|service| service.is_loaded) else {
-        // A master copies forward for those who follow it. Anybody else may be the next to serve, and does not know yet what it needs.
+        // A slave that follows a master pins nothing, because the master copies the needed messages forward. Any other
+        // broker may serve consumers next, and does not know yet which messages it needs.
         let may_serve = core.ha.is_delivering(&core.turn) || core.ha.links.following.is_none();
         let has_unread = || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);
         return (may_serve && has_unread()).then_some(PhysicalOffset(0));
@@ -159,7 +160,7 @@ fn respond(core: &mut Core, responses: Vec<(RequestId, Command)>, end: PhysicalO
     }
 }
 
-/// Answers when the log has reached `goal` up to `end`.
+/// Sends the responses once the commit log meets the durability `goal` up to `end`.
 fn respond_when(
     core: &mut Core,
     responses: Vec<(RequestId, Command)>,
@@ -179,7 +180,8 @@ fn respond_when(
     }
 }
 
-/// What a producer waits for. But consumers go on while slaves are away or far behind.
+/// Returns the durability that POP responses wait for. It is the same as for a send, except that replication is not
+/// awaited while the slaves are offline or far behind, so that consumers can continue.
 fn goal(core: &Core) -> Durability {
     let local_only = Durability { flush: core.turn.waits_for_flush(), ..Durability::default() };
     let gap_max = core.turn.config.replication.max_gap_not_in_sync;
@@ -193,7 +195,7 @@ fn goal(core: &Core) -> Durability {
         .unwrap_or(local_only)
 }
 
-/// Up to where the log is as safe as that.
+/// Returns the offset up to which the commit log meets `goal`.
 fn reached(core: &Core, goal: Durability) -> PhysicalOffset {
     let view = &core.turn.view;
     let replicated_end = core.ha.replicated_offset(goal.replicas);

@@ -1,4 +1,4 @@
-//! What is known of messages in flight.
+//! Checkpoints and leases, the data types that describe in-flight messages.
 
 use std::sync::Arc;
 
@@ -7,104 +7,109 @@ use smallvec::SmallVec;
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 
-/// A queue as one group reads it.
+/// A message queue together with the consumer group that reads it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupQueue {
     /// The topic that holds the messages, and the group.
     pub topic_group: TopicGroup,
-    /// The queue.
+    /// The queue id.
     pub id: QueueId,
 }
 
-/// A place in the revive topic.
+/// A position in the revive topic: queue id and queue offset.
 pub type RevivePosition = (QueueId, QueueOffset);
 
-/// Names a checkpoint as long as the table is in memory.
+/// Identifies a checkpoint in the in-memory table. It is not persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CheckpointId(pub(super) u64);
 
 /// One message in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
-    /// Its place in its queue.
+    /// The message's queue offset.
     pub offset: QueueOffset,
-    /// When this delivery began. Every handle from then on is valid for it; older ones are of deliveries that are over.
+    /// The time at which this delivery began. Receipt handles with this or a later pop time are valid; older ones
+    /// belong to deliveries that have ended.
     pub delivered_at: Millis,
-    /// How often it was given out again from its place.
+    /// The number of times that the message was redelivered from its own queue.
     pub redeliveries: i32,
-    /// It lies here in the log, or later.
+    /// A lower bound of the message's commit log offset.
     pub physical_offset: PhysicalOffset,
-    /// Who reads the revive topic from this place on learns of it; none when the log does not know of it.
+    /// A position in the revive topic from which a replay finds this lease, or `None` if no record of it is written.
     pub revive_position: Option<RevivePosition>,
-    /// Its place in the topic of kept messages, once retention has wanted its file.
+    /// The offset of the message's copy in the topic of kept messages. The copy is made when retention is about to
+    /// delete the original's file.
     pub kept_offset: Option<QueueOffset>,
 }
 
-/// What handles and records name a checkpoint by.
+/// The fields by which receipt handles and revive records identify a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckpointKey {
-    /// Where it began when it was made.
+    /// The queue offset of the checkpoint's first message when it was created.
     pub start: QueueOffset,
-    /// Since when its messages are invisible.
+    /// The time at which the messages became invisible.
     pub pop_time: Millis,
-    /// For how many milliseconds.
+    /// How long the messages stay invisible, in milliseconds.
     pub invisible_time: i64,
-    /// Where its records go.
+    /// The queue of the revive topic that holds the checkpoint's records.
     pub revive_queue: QueueId,
-    /// Of an ordered pop.
+    /// Whether the checkpoint belongs to an ordered pop.
     pub is_ordered: bool,
-    /// Whose messages, of which queue.
+    /// The consumer group and the queue of the messages.
     pub queue: GroupQueue,
 }
 
 impl CheckpointKey {
-    /// When its messages come again.
+    /// Returns the time at which the messages become visible again.
     #[must_use]
     pub fn visible_at(&self) -> Millis {
         self.pop_time.plus(self.invisible_time)
     }
 
-    /// Milliseconds until then: no more than were asked for, whatever the clock of its writer said.
+    /// Returns the milliseconds until the messages become visible. The result never exceeds the invisible time, even if
+    /// the clock of the broker that wrote the checkpoint was ahead.
     #[must_use]
     pub fn remaining_millis(&self, now: Millis) -> i64 {
         self.visible_at().since(now).min(self.invisible_time)
     }
 }
 
-/// What a checkpoint's messages wait for.
+/// The state of a checkpoint's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// For their acks, until then.
+    /// The messages wait for their acks until the given time.
     Invisible(Moment),
-    /// To be copied to the retry topic.
+    /// The invisible time has ended, and the messages wait to be copied to the retry topic.
     Expired,
-    /// For the next pop, in their place.
+    /// The messages wait for the next pop to redeliver them from their own queue.
     Visible,
 }
 
-/// Leases of one queue that end together.
+/// A set of leases in one queue that share an invisible time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Its name.
+    /// The identity of the checkpoint.
     pub key: CheckpointKey,
-    /// In the order of their offsets.
+    /// The leases, sorted by queue offset.
     pub leases: SmallVec<[Lease; 1]>,
-    /// What they wait for.
+    /// The state of the messages.
     pub phase: Phase,
-    /// Their coming again does not count as another attempt.
+    /// Whether the next redelivery is exempt from being counted as an attempt.
     pub is_suspended: bool,
-    /// Its ordered message was acknowledged, but an earlier one was not yet.
+    /// Whether the checkpoint's ordered message was acknowledged while an earlier one was still unacknowledged.
     pub is_ack_deferred: bool,
     /// `attemptId` of the pop.
     pub attempt_id: Option<Arc<str>>,
-    /// Of one that was read from the log: a Java broker's acks for it may be in timers until then.
+    /// For a checkpoint replayed from the revive topic, the time until which a Java broker's acks for it may still be
+    /// in timers.
     pub acks_due_by: Option<Millis>,
-    /// The committed offset stays before its messages: they are ordered, or the log does not know of them.
+    /// Whether the committed offset must stay before these messages, because they are ordered or the checkpoint is not
+    /// in the commit log.
     pub pins_offset: bool,
 }
 
 impl Checkpoint {
-    /// One whose invisible time begins now.
+    /// Creates a checkpoint whose invisible time begins now.
     #[must_use]
     pub fn new(key: CheckpointKey, leases: SmallVec<[Lease; 1]>, now: Moment) -> Checkpoint {
         Checkpoint {
@@ -119,32 +124,32 @@ impl Checkpoint {
         }
     }
 
-    /// The same checkpoint after an ack that is deferred. It does not block its queue, and its message comes again if an
-    /// earlier one does.
+    /// Marks the checkpoint's ack as deferred. It then no longer blocks its queue, and its message is redelivered if an
+    /// earlier one is.
     #[must_use]
     pub fn with_deferred_ack(self) -> Checkpoint {
         Checkpoint { is_ack_deferred: true, phase: Phase::Visible, ..self }
     }
 
-    /// The lease of a message.
+    /// Returns the lease of the message at `offset`.
     #[must_use]
     pub fn lease(&self, offset: QueueOffset) -> Option<&Lease> {
         self.leases.iter().find(|lease| lease.offset == offset)
     }
 
-    /// Those of its leases; as a rule they have the same one.
+    /// Returns the revive positions of the leases. Usually all leases share one.
     pub(super) fn revive_positions(&self) -> impl Iterator<Item = RevivePosition> {
         self.leases
             .chunk_by(|one, next| one.revive_position == next.revive_position)
             .filter_map(|same| same[0].revive_position)
     }
 
-    /// Its record is about to be written, here or later in its queue of the revive topic.
+    /// Notes that the checkpoint's record is about to be written to its revive queue, at offset `at` or later.
     pub fn set_revive_position(&mut self, at: QueueOffset) {
         self.leases.iter_mut().for_each(|lease| lease.revive_position = Some((self.key.revive_queue, at)));
     }
 
-    /// From where on it needs the log.
+    /// Returns the lowest commit log offset that the checkpoint's messages need.
     #[must_use]
     pub fn min_physical_offset(&self) -> PhysicalOffset {
         self.leases.iter().map(|lease| lease.physical_offset).min().unwrap_or_default()

@@ -1,12 +1,12 @@
-//! In-flight messages: popped and not yet acknowledged (Java: `PopCheckPoint`). Pure.
+//! In-flight messages: popped and not yet acknowledged (Java: `PopCheckPoint`). This module does no I/O.
 //!
 //! ```text
 //! Cursor of a group in a queue:   0  1  2  3  4  5  6  7  8          a lease: one message in flight
 //!                                    |     |  |        ^ next
-//! Checkpoint: leases that end together   [1]   [3  4]
+//! Checkpoints (expire as a unit):   [1]   [3  4]
 //!
-//! Hidden --invisible time ends--> Expired --copied to the retry topic--> removed
-//!    |                               '--ordered, or copy cannot be written--> Visible --popped again--> new checkpoint
+//! Invisible --invisible time ends--> Expired --copied to the retry topic--> removed
+//!    |                                  '--ordered, or the copy fails--> Visible --popped again--> new checkpoint
 //!    '--acknowledged--> removed
 //! ```
 //!

@@ -1,10 +1,11 @@
-//! When the cursors of popping groups become their committed offsets.
+//! Commit rounds, which turn the cursors of POP groups into committed consumer offsets.
 //!
-//! The table of offsets goes to disk and to other brokers by itself, maybe ahead of the log. An offset behind a message whose checkpoint a
-//! crash then takes would lose that message. So offsets are committed in rounds:
+//! The offset table is saved and replicated independently, possibly ahead of the commit log. If an offset passed a
+//! message whose checkpoint is then lost in a crash, the message would be lost too. Offsets are therefore committed in
+//! rounds:
 //!
 //! ```text
-//! note the cursors that have moved -> their records are appended -> the log is safe up to its end -> commit what was noted
+//! note the cursors that moved -> append their records -> the log is durable up to its end -> commit the noted offsets
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,23 +14,23 @@ use super::{Cursor, GroupQueue, LeaseTable, RevivePosition};
 use crate::broker::offsets::ConsumerOffsets;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 
-/// What is committed together.
+/// The offsets that are committed together in one round.
 #[derive(Debug)]
 pub struct CommitRound {
-    /// The offset of each group that has moved.
+    /// The offset to commit for each cursor that has moved.
     pub offsets: BTreeMap<GroupQueue, QueueOffset>,
-    /// From where on the revive topic is needed then.
+    /// The positions from which the revive topic must be replayed once this round is committed.
     pub replay_starts: Vec<RevivePosition>,
-    /// The end of the log with its records; known once they are appended.
+    /// The end of the commit log including the round's records. It is known once they are appended.
     end: Option<PhysicalOffset>,
     oldest_copied: Option<PhysicalOffset>,
 }
 
-/// The rounds of a broker, one at a time.
+/// The commit rounds of a broker. At most one round is in progress.
 #[derive(Debug, Default)]
 pub struct OffsetCommits {
     moved: BTreeSet<GroupQueue>,
-    /// The oldest message that was copied since the last round began.
+    /// The commit log offset of the oldest message that was copied since the last round began.
     oldest_copied: Option<PhysicalOffset>,
     round: Option<CommitRound>,
     rounds_started: u64,
@@ -37,7 +38,8 @@ pub struct OffsetCommits {
 }
 
 impl OffsetCommits {
-    /// A cursor has moved, or a lease has ended. What needs no record of the log is committed at once.
+    /// Notes that a cursor has moved or a lease has ended. An offset that depends on no record in the commit log is
+    /// committed at once.
     pub fn moved(&mut self, now: Millis, queue: &GroupQueue, cursor: &mut Cursor, offsets: &mut ConsumerOffsets) {
         let is_safe = !cursor.relies_on_log() && self.rounds_finished >= cursor.durable_in_round;
         let is_committed = is_safe && commit(now, queue, cursor.committable_offset(), cursor, offsets);
@@ -46,44 +48,46 @@ impl OffsetCommits {
         }
     }
 
-    /// The message at `physical` was copied, and is needed until its copy is safe.
+    /// Notes that the message at `physical` was copied. The original is needed until the copy is durable.
     pub fn on_message_copied(&mut self, cursor: &mut Cursor, physical: PhysicalOffset) {
         cursor.durable_in_round = self.rounds_started + 1;
         self.oldest_copied = Some(self.oldest_copied.map_or(physical, |from| from.min(physical)));
     }
 
-    /// Somebody else has moved the group: what was noted is void.
+    /// Drops the offset noted for a queue, because something other than POP, such as a reset, changed the group's
+    /// offset.
     pub fn forget(&mut self, queue: &GroupQueue) {
         if let Some(round) = &mut self.round {
             round.offsets.remove(queue);
         }
     }
 
-    /// The oldest message whose copy is not safe yet.
+    /// Returns the commit log offset of the oldest message whose copy is not durable yet.
     #[must_use]
     pub fn retention_pin(&self) -> Option<PhysicalOffset> {
         self.oldest_copied.into_iter().chain(self.round.as_ref().and_then(|round| round.oldest_copied)).min()
     }
 
-    /// Offsets that wait for this round or the next.
+    /// Returns the number of offsets that wait for this round or the next.
     #[must_use]
     pub fn pending_count(&self) -> usize {
         self.moved.len() + self.round.as_ref().map_or(0, |round| round.offsets.len())
     }
 
-    /// Whether a round waits for the log.
+    /// Returns whether a round is waiting for the commit log to become durable.
     #[must_use]
     pub fn is_round_in_progress(&self) -> bool {
         self.round.is_some()
     }
 
-    /// Whether there is something for another round.
+    /// Returns whether there are changes for another round to commit.
     #[must_use]
     pub fn has_changes(&self) -> bool {
         !self.moved.is_empty() || self.oldest_copied.is_some()
     }
 
-    /// Notes where groups stand; the records that say so are appended before the next [`OffsetCommits::finish`]. It takes over a round under way.
+    /// Starts a round with the current offsets of the cursors that moved, absorbing any round in progress. The caller
+    /// must append the matching records before the next [`OffsetCommits::finish`].
     pub fn begin(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
         let oldest_copied = self.retention_pin();
         let mut positions = self.round.take().map(|round| round.offsets).unwrap_or_default();
@@ -95,7 +99,8 @@ impl OffsetCommits {
         self.rounds_started += 1;
     }
 
-    /// The round, when it may be committed: the log ends at `written`, and nothing before `safe` can be lost.
+    /// Ends and returns the round if it may be committed. The commit log ends at `log_end`, and nothing before
+    /// `durable_end` can be lost.
     pub fn finish(&mut self, log_end: PhysicalOffset, durable_end: PhysicalOffset) -> Option<CommitRound> {
         let round = self.round.take_if(|round| *round.end.get_or_insert(log_end) <= durable_end)?;
         self.rounds_finished = self.rounds_started;
@@ -103,7 +108,7 @@ impl OffsetCommits {
     }
 }
 
-/// Raises the committed offset of a group; `false` when somebody else has moved it.
+/// Raises the committed offset of a group. Returns `false` if something other than POP has changed that offset.
 pub fn commit(
     now: Millis,
     queue: &GroupQueue,

@@ -1,5 +1,5 @@
-//! `consumerOrderInfo.json`, where Java keeps ordered messages in flight. Here the log has them; the file is read at the start and written at the
-//! stop, for a store that changes hands.
+//! `consumerOrderInfo.json`, in which Java keeps ordered in-flight messages. mqcontainer keeps them in the commit log.
+//! It reads the file at startup and writes it at shutdown only so that a store can move to or from a Java broker.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ struct OrderFile {
     table: BTreeMap<String, BTreeMap<String, OrderInfo>>,
 }
 
-/// The last ordered pop of a queue. Maps go by offset.
+/// The last ordered pop of a queue. The maps are keyed by queue offset.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct OrderInfo {
@@ -40,10 +40,10 @@ struct OrderInfo {
     pop_time: i64,
 }
 
-/// The messages in flight of each queue, in their order, one to a checkpoint.
+/// Parses the file into the in-flight messages of each queue, in queue order, with one checkpoint per message.
 ///
 /// # Errors
-/// When it is not such JSON.
+/// If the content is not JSON of the expected form.
 pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::JsonError> {
     let file: OrderFile = json::from_java(content)?;
     let queues = file
@@ -88,7 +88,7 @@ fn checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: No
     }
 }
 
-/// The file's content.
+/// Serializes the ordered in-flight messages as the content of `consumerOrderInfo.json`.
 #[must_use]
 pub fn write(leases: &LeaseTable, now: Millis) -> Vec<u8> {
     let mut file = OrderFile::default();

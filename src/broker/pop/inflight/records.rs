@@ -1,8 +1,11 @@
 //! Checkpoints and acks as records of the revive topic (Java: `PopMessageProcessor.buildCkMsg`, `PopReviveService`).
 //!
-//! Java sends each through a timer, so that it arrives when the invisible time ends. Here they are appended to the topic at once: that is half the
-//! writes, and whoever takes over knows what is in flight. Java reads them all the same, but revives in the order of the topic, and would wait
-//! behind a checkpoint of hours. So such a one has a tag that Java passes over, and a twin in a timer, as its acks have.
+//! Java sends each record through a timer, so that it arrives when the invisible time ends. mqcontainer appends it to
+//! the topic at once. That halves the writes, and a broker that takes over knows which messages are in flight.
+//!
+//! Java can read these records too, but it revives in topic order and would be blocked by a checkpoint that is
+//! invisible for hours. Such a checkpoint therefore has a tag that Java ignores, and a *twin*: a copy in Java's format
+//! that is sent through a timer. Its acks have twins as well.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -22,41 +25,42 @@ mod tag {
     pub const CHECKPOINT: &str = "ck";
     pub const ACK: &str = "ack";
     pub const BATCH_ACK: &str = "bAck";
-    // Java passes the others over.
+    // Java ignores records with the following tags.
     pub const LONG_CHECKPOINT: &str = "longCk";
     pub const ORDERED_CHECKPOINT: &str = "orderCk";
     pub const RESET: &str = "reset";
     pub const REVIVAL: &str = "revival";
 }
 
-/// A checkpoint with a longer invisible time has a twin in a timer.
+/// A checkpoint whose invisible time exceeds this is also sent through a timer.
 const LONG_INVISIBLE_MILLIS: i64 = 120_000;
 
-/// The timer of a checkpoint fires so long before those of its acks (Java: `ackTimeInterval`).
+/// The timer of a checkpoint fires this long before the timers of its acks (Java: `ackTimeInterval`).
 pub const ACK_DELAY_MILLIS: i64 = 1_000;
 
-/// Whether a checkpoint and its acks go through timers too.
+/// Returns whether a checkpoint and its acks are also sent through timers.
 #[must_use]
 pub fn has_long_invisible_time(key: &CheckpointKey) -> bool {
     !key.is_ordered && key.invisible_time > LONG_INVISIBLE_MILLIS
 }
 
-/// Makes the records of one broker at one time. Those for timers have their time in `TIMER_DELIVER_MS`.
+/// Builds the revive records of one broker at one point in time. Records meant for timers carry their due time in
+/// `TIMER_DELIVER_MS`.
 pub struct RecordBuilder<'a> {
     /// The revive topic.
     pub topic: &'a Arc<str>,
-    /// Part of a checkpoint's key.
+    /// The broker name, which is part of a checkpoint's identity in the records.
     pub broker_name: &'a str,
     /// The broker's address.
     pub host: SocketAddr,
-    /// The time.
+    /// The current wall-clock time.
     pub now: Millis,
-    /// `timerWheelEnable`.
+    /// Whether timers are enabled (`timerWheelEnable`).
     pub has_timers: bool,
 }
 
 impl RecordBuilder<'_> {
-    /// A checkpoint with the leases that it has now, of a group that goes on at `next`.
+    /// Builds the record of a checkpoint with its current leases. `next` is the offset at which the group resumes.
     #[must_use]
     pub fn checkpoint(&self, checkpoint: &Checkpoint, next: QueueOffset) -> NewMessage {
         let Checkpoint { key, leases, .. } = checkpoint;
@@ -80,33 +84,34 @@ impl RecordBuilder<'_> {
         self.message(key.revive_queue, tag, &body, self.now)
     }
 
-    /// A checkpoint as Java writes it, for a timer.
+    /// Builds a checkpoint record in Java's format, to be sent through a timer.
     #[must_use]
     pub fn timed_checkpoint(&self, checkpoint: &Checkpoint) -> NewMessage {
         let at = checkpoint.key.visible_at().plus(-ACK_DELAY_MILLIS);
         self.message(checkpoint.key.revive_queue, tag::CHECKPOINT, &self.checkpoint_body(checkpoint), at)
     }
 
-    /// These leases of a checkpoint have ended.
+    /// Builds the record that ends the checkpoint's leases at `offsets`.
     #[must_use]
     pub fn ack(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
         self.ack_at(key, offsets, self.now)
     }
 
-    /// Stands right before the copy of a message for the retry topic, whose ack follows it: a log may end between those two.
+    /// Builds the marker that directly precedes a message's copy in the retry topic. The ack follows the copy, so the
+    /// marker stands in for the ack if the commit log ends between the two.
     #[must_use]
     pub fn revive_marker(&self, key: &CheckpointKey, offset: QueueOffset) -> NewMessage {
         let body = ReviveBody { acked: Some(offset.0), ..self.key_body(key) };
         self.message(key.revive_queue, tag::REVIVAL, &body, self.now)
     }
 
-    /// An ack for a timer, which fires after that of the checkpoint however late that one is.
+    /// Builds an ack to be sent through a timer. It is due after the checkpoint's timer, however late that one is.
     #[must_use]
     pub fn timed_ack(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
         self.ack_at(key, offsets, key.visible_at().max(self.now.plus(ACK_DELAY_MILLIS)))
     }
 
-    /// Where earlier checkpoints say that the group goes on does not count any more.
+    /// Builds the record that invalidates the group's resume offset in all earlier checkpoints of the queue.
     #[must_use]
     pub fn reset(&self, revive_queue: QueueId, queue: &GroupQueue) -> NewMessage {
         self.message(revive_queue, tag::RESET, &self.queue_body(queue), self.now)
@@ -146,7 +151,8 @@ impl RecordBuilder<'_> {
         }
     }
 
-    /// Java takes the newest time of delivery that it has read for the time up to which it knows all acks.
+    /// Builds a record with the delivery time `at`. Java assumes that it has seen all acks up to the latest delivery
+    /// time that it has read.
     fn message(&self, queue: QueueId, tag: &str, body: &ReviveBody<'_>, at: Millis) -> NewMessage {
         let mut digits = itoa::Buffer::new();
         let pairs = [(key::TAGS, tag), (key::TIMER_DELIVER_MS, digits.format(at.0))];
@@ -168,55 +174,56 @@ impl RecordBuilder<'_> {
     }
 }
 
-/// A value of each lease; none when all are the usual one.
+/// Returns one value per lease, or an empty vector if all values equal `default`.
 fn values_unless_all_default<T: PartialEq>(leases: &[Lease], default: T, value: impl Fn(&Lease) -> T) -> Vec<T> {
     if leases.iter().all(|lease| value(lease) == default) { Vec::new() } else { leases.iter().map(value).collect() }
 }
 
-/// What a record says.
+/// A decoded record of the revive topic.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReviveRecord {
     /// Messages are in flight.
     Checkpoint {
-        /// Which.
+        /// The in-flight messages.
         checkpoint: Box<Checkpoint>,
-        /// Where the group goes on; Java's records and twins do not say.
+        /// The offset at which the group resumes. Java's records and timer twins do not carry it.
         next: Option<QueueOffset>,
     },
     /// Leases have ended.
     Ack {
-        /// Whose.
+        /// The consumer group and the queue of the leases.
         queue: GroupQueue,
-        /// That of their checkpoint.
+        /// The pop time of the leases' checkpoint.
         pop_time: Millis,
-        /// Which.
+        /// The queue offsets of the acknowledged messages.
         offsets: Vec<QueueOffset>,
     },
-    /// See [`RecordBuilder::revive_marker`]: this ack holds if the next record of the log is the copy.
+    /// An ack that is valid only if the next record in the commit log is the retry copy. See
+    /// [`RecordBuilder::revive_marker`].
     ReviveMarker(Box<ReviveRecord>),
     /// See [`RecordBuilder::reset`].
     Reset(GroupQueue),
 }
 
-/// Why a record of the revive topic is passed over.
+/// The reason why a record of the revive topic is skipped.
 #[derive(Debug, thiserror::Error)]
 pub enum ReviveRecordError {
-    /// Its body.
+    /// The body is not JSON of the expected form.
     #[error(transparent)]
     Body(#[from] JsonError),
-    /// Its tag.
+    /// The tag is unknown.
     #[error("it is neither a checkpoint nor an ack")]
     Tag,
-    /// A Java slave that acted for its master has left it here.
+    /// The record is about another broker. A Java slave that acted as master wrote it here.
     #[error("it is about messages of the broker {0}")]
     OtherBroker(String),
 }
 
 impl ReviveRecord {
-    /// Reads a record of the broker `broker_name`.
+    /// Decodes a record of the broker `broker_name`.
     ///
     /// # Errors
-    /// [`ReviveRecordError`].
+    /// [`ReviveRecordError`] if the record is malformed or belongs to another broker.
     pub fn read(record: &RecordView<'_>, broker_name: &str, now: Now) -> Result<ReviveRecord, ReviveRecordError> {
         let body: ReviveBody<'_> = json::from_java(record.body)?;
         if !body.broker_name.is_empty() && body.broker_name != broker_name {
@@ -271,7 +278,7 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
     leases.sort_by_key(|lease| lease.offset);
     leases.dedup_by_key(|lease| lease.offset);
     let visible_at = now.wall.plus(key.remaining_millis(now.wall));
-    // The acks of one whose timer was late are later still.
+    // If the checkpoint's timer fired late, the timers of its acks fire later still.
     let last_ack = visible_at.max(record.store_timestamp.min(now.wall).plus(ACK_DELAY_MILLIS));
     let acks_until = (!key.is_ordered).then_some(last_ack);
     let checkpoint = Checkpoint {

@@ -1,4 +1,4 @@
-//! All checkpoints of a broker, found by message, by time, by their place in the log and by attempt.
+//! The table of a broker's checkpoints, indexed by message, expiry time, position in the revive topic and attempt id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,40 +7,41 @@ use super::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue, Lease, Phase, R
 use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 
-/// Where a group stands in a queue.
+/// A consumer group's position and in-flight messages in one queue.
 #[derive(Debug, Default)]
 pub struct Cursor {
-    /// The first message that it has neither got nor passed over.
+    /// The offset of the first message that the group has neither received nor skipped.
     pub next: QueueOffset,
-    /// What the table of offsets said last. When it says something else, somebody has moved the group.
+    /// The committed offset that POP last saw. A different value in the offset table means that something else, such as
+    /// a reset, changed it.
     pub committed: Option<QueueOffset>,
-    /// Messages went to the retry topic, and are safe there when so many rounds of commits are done.
+    /// The number of commit rounds that must have finished before the copies made of this queue's messages are durable.
     pub(super) durable_in_round: u64,
     leases: BTreeMap<QueueOffset, CheckpointId>,
     pinned: BTreeSet<QueueOffset>,
     visible: BTreeSet<QueueOffset>,
-    /// Ordered leases that are hidden.
+    /// The number of ordered leases that are not visible.
     blocking_leases: usize,
 }
 
 impl Cursor {
-    /// Messages in flight.
+    /// Returns the number of in-flight messages.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.leases.len()
     }
 
-    /// Their offsets.
+    /// Returns the offsets of the in-flight messages.
     pub fn leased(&self) -> impl Iterator<Item = QueueOffset> {
         self.leases.keys().copied()
     }
 
-    /// Those that the next pop gets again.
+    /// Returns the offsets of the in-flight messages that the next pop redelivers.
     pub fn visible(&self) -> impl Iterator<Item = QueueOffset> {
         self.visible.iter().copied()
     }
 
-    /// Those that hold the committed offset back.
+    /// Returns the offsets of the in-flight messages that hold back the committed offset.
     pub fn pinned(&self) -> impl Iterator<Item = QueueOffset> {
         self.pinned.iter().copied()
     }
@@ -51,12 +52,13 @@ impl Cursor {
         self.blocking_leases > 0
     }
 
-    /// Whether some message in flight is known by its checkpoint in the log alone.
+    /// Returns whether some in-flight message does not hold back the committed offset, so that its recovery depends on
+    /// its checkpoint in the commit log.
     pub(super) fn relies_on_log(&self) -> bool {
         self.pinned.len() < self.leases.len()
     }
 
-    /// What may be committed once the log of now is safe.
+    /// Returns the offset that may be committed once everything now in the commit log is durable.
     #[must_use]
     pub fn committable_offset(&self) -> QueueOffset {
         let from = self.committed.unwrap_or(QueueOffset(i64::MIN));
@@ -85,7 +87,7 @@ impl Cursor {
     }
 }
 
-/// The table.
+/// The cursors and checkpoints of all POP groups at a broker.
 #[derive(Debug, Default)]
 pub struct LeaseTable {
     cursors: BTreeMap<GroupQueue, Cursor>,
@@ -94,29 +96,30 @@ pub struct LeaseTable {
     expired: BTreeSet<CheckpointId>,
     by_revive_position: BTreeSet<(RevivePosition, CheckpointId)>,
     by_attempt_id: BTreeSet<(Arc<str>, CheckpointId)>,
-    /// Ids begin with 1, so the default is before all of them.
+    /// The last checkpoint id assigned. Ids begin at 1, so the default id sorts before all of them.
     last_id: u64,
 }
 
 impl LeaseTable {
-    /// Where a group stands, if it has popped that queue.
+    /// Returns the group's cursor, if it has popped that queue.
     #[must_use]
     pub fn cursor(&self, queue: &GroupQueue) -> Option<&Cursor> {
         self.cursors.get(queue)
     }
 
-    /// The same, made when it is missing.
+    /// Returns the group's cursor, creating it if it is missing.
     pub fn cursor_mut(&mut self, queue: &GroupQueue) -> &mut Cursor {
         self.cursors.entry(queue.clone()).or_default()
     }
 
-    /// All of them.
+    /// Returns all cursors.
     #[must_use]
     pub fn cursors(&self) -> &BTreeMap<GroupQueue, Cursor> {
         &self.cursors
     }
 
-    /// Of the queues that a group pops: not those in which it has `committed` something else since.
+    /// Summarizes the in-flight messages of each queue that a group pops. A queue is omitted if its offset in
+    /// `committed` has since been changed by something other than POP.
     #[must_use]
     pub fn in_flight(&self, topic_group: &TopicGroup, committed: Option<&QueueOffsets>) -> BTreeMap<QueueId, InFlight> {
         let cursors = self.cursors_of(topic_group);
@@ -130,7 +133,7 @@ impl LeaseTable {
         popped.map(|(queue, cursor)| (queue.id, in_flight(cursor))).collect()
     }
 
-    /// Messages of a topic that a group has in flight and cannot pop again yet.
+    /// Returns the number of messages of a topic that a group has in flight and cannot pop again yet.
     #[must_use]
     pub fn invisible_count(&self, topic_group: &TopicGroup) -> usize {
         self.cursors_of(topic_group).map(|(_, cursor)| cursor.leases.len() - cursor.visible.len()).sum()
@@ -142,7 +145,7 @@ impl LeaseTable {
         self.cursors.range(before..).take_while(move |(queue, _)| queue.topic_group == *topic_group)
     }
 
-    /// Forgets one without leases.
+    /// Removes a cursor, which must have no leases.
     pub fn remove_cursor(&mut self, queue: &GroupQueue) {
         let cursor = self.cursors.remove(queue);
         debug_assert!(cursor.is_none_or(|cursor| cursor.leases.is_empty()), "its leases were released");
@@ -154,7 +157,7 @@ impl LeaseTable {
         &self.checkpoints
     }
 
-    /// A checkpoint, unless all of its leases have ended.
+    /// Returns a checkpoint, or `None` if all of its leases have ended.
     #[must_use]
     pub fn get(&self, id: CheckpointId) -> Option<&Checkpoint> {
         self.checkpoints.get(&id).map(|checkpoint| &**checkpoint)
@@ -168,7 +171,7 @@ impl LeaseTable {
         Some((id, checkpoint, *checkpoint.lease(offset)?))
     }
 
-    /// What pops with this `attemptId` have got.
+    /// Returns the checkpoints created by pops with this `attemptId`.
     pub fn find_by_attempt_id<'a>(
         &'a self,
         attempt_id: &'a Arc<str>,
@@ -177,18 +180,18 @@ impl LeaseTable {
         from.take_while(move |(other, _)| other == attempt_id).filter_map(|(_, id)| Some((*id, self.get(*id)?)))
     }
 
-    /// The hidden checkpoint whose time is over first.
+    /// Returns the invisible checkpoint that expires first, with its expiry time.
     #[must_use]
     pub fn next_to_expire(&self) -> Option<(Moment, CheckpointId)> {
         self.invisible.first().copied()
     }
 
-    /// Those that wait to be copied to their retry topics.
+    /// Returns the checkpoints whose messages wait to be copied to their retry topics.
     pub fn expired(&self) -> impl Iterator<Item = CheckpointId> {
         self.expired.iter().copied()
     }
 
-    /// The checkpoint that needs most of a queue of the revive topic, and from where on.
+    /// Returns the lowest offset of a revive queue that is still needed, and the checkpoint that needs it.
     #[must_use]
     pub fn oldest_in_revive_queue(&self, queue: QueueId) -> Option<(QueueOffset, CheckpointId)> {
         let before = ((queue, QueueOffset(i64::MIN)), CheckpointId::default());
@@ -205,7 +208,7 @@ impl LeaseTable {
         id
     }
 
-    /// Changes anything of a checkpoint but its messages.
+    /// Modifies a checkpoint and updates the indexes. `change` must not add or remove messages.
     pub fn update(&mut self, id: CheckpointId, change: impl FnOnce(&mut Checkpoint)) {
         if let Some(mut checkpoint) = self.unlink(id) {
             change(&mut checkpoint);
@@ -213,7 +216,7 @@ impl LeaseTable {
         }
     }
 
-    /// Ends the lease of a message; the name of the checkpoint that had it.
+    /// Ends the lease of a message and returns the key of the checkpoint that held it.
     pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) -> Option<CheckpointKey> {
         let cursor = self.cursors.get_mut(queue)?;
         let id = *cursor.leases.get(&offset)?;

@@ -39,7 +39,7 @@ fn set_queues(bench: &mut Bench, queues: &str) {
     call_ok(bench, request::UPDATE_AND_CREATE_TOPIC, &fields);
 }
 
-/// The bodies that a group pulls from the beginning of queue 0.
+/// Returns the message bodies that a group pulls from the beginning of queue 0.
 pub(super) fn pull(bench: &mut Bench, group: &str, topic: &str) -> String {
     let target_fields = [("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("queueOffset", "0")];
     let rest = [("sysFlag", "4"), ("subscription", "*"), ("commitOffset", "0"), ("suspendTimeoutMillis", "0")];
@@ -50,7 +50,7 @@ pub(super) fn pull(bench: &mut Bench, group: &str, topic: &str) -> String {
     records.map(|record| String::from_utf8_lossy(record.body).into_owned()).collect::<Vec<_>>().join(" ")
 }
 
-/// A pull consumer receives a new message and fails to consume it.
+/// Produces a message, which a pull consumer then receives and sends back for a retry.
 pub(super) fn send_back(bench: &mut Bench, group: &str, (topic, queue): (&str, i32), body: &str) {
     let offset = bench.produce(topic, queue, body, "").ext.get("queueOffset").unwrap().parse().unwrap();
     pull(bench, group, topic);
@@ -60,7 +60,7 @@ pub(super) fn send_back(bench: &mut Bench, group: &str, (topic, queue): (&str, i
     call_ok(bench, request::CONSUMER_SEND_MSG_BACK, &fields);
 }
 
-/// Group `g` has a retry in flight, one that waits, and a first delivery in flight.
+/// Returns a broker at which group `g` has one retry in flight, one retry waiting, and one first delivery in flight.
 fn with_pending_work(config_lines: &str) -> Bench {
     let mut bench = broker(config_lines, &["retried", "waits"]);
     pop(&mut bench, &[]);
@@ -72,7 +72,7 @@ fn with_pending_work(config_lines: &str) -> Bench {
     bench
 }
 
-/// Everything that the group receives from now on, sorted.
+/// Lets all invisible times end, then pops and acknowledges the available messages. Returns their sorted summary.
 fn drain(bench: &mut Bench) -> String {
     wait(bench, 2 * INVISIBLE_MILLIS);
     let mut popped = pop(bench, &[]);
@@ -102,7 +102,7 @@ fn a_group_that_becomes_ordered_gets_its_waiting_retries_first() {
 fn skipping_discards_retries_and_a_backward_reset_keeps_them() {
     let second = crate::broker::testing::START.0 + 1;
     let now = second + INVISIBLE_MILLIS;
-    // A rewind to `second` replays queue 1 and leaves queue 0 at its end.
+    // A backward reset to `second` replays queue 1 and leaves queue 0 at its max offset.
     let rewinds = [(0, "hidden retried retried'' waits waits''"), (second, "hidden retried'' waits''")];
     for (time, expected) in [(-1, ""), (now, "")].into_iter().chain(rewinds) {
         for (config_lines, restarts) in [("", false), ("", true), ("enableRetryTopicV2 = true", true)] {
@@ -120,7 +120,7 @@ fn skipping_discards_retries_and_a_backward_reset_keeps_them() {
 fn repeated_backward_reset_keeps_older_messages_in_flight() {
     for restarts in [false, true] {
         let bench = &mut broker("", &["acked", "older", "replayed"]);
-        // The committed offset has not followed this pop yet.
+        // The committed offset does not reflect this pop yet.
         let popped = pop(bench, &[]);
         reset(bench, "2");
         reset(bench, "2");
@@ -267,7 +267,7 @@ fn a_handle_from_before_a_deletion_or_a_reset_has_no_effect() {
         for order in ["false", "true"] {
             let bench = &mut broker("", &["a"]);
             let old = pop(bench, &[("order", order)]);
-            // All within one millisecond.
+            // The operation and both pops happen within the same millisecond.
             operation(bench);
             assert_eq!(pop(bench, &[("order", order)]).len(), 1);
             assert_eq!(change_invisible_time(bench, &old[0], 1_000_000, &[]), 208);

@@ -1,4 +1,4 @@
-//! A consumer of group `g` on the topic `t` of two queues, against a broker's machine.
+//! POP tests, which run a consumer of group `g` against a broker's `Machine`. The topic `t` has two queues.
 
 mod admin;
 mod long_poll;
@@ -21,7 +21,7 @@ use crate::protocol::pop::{Handle, Receipts};
 use crate::protocol::properties::key;
 use crate::protocol::record::{self, BodyCrc};
 
-/// The invisible time of pops that name none.
+/// The default invisible time of the pops in these tests.
 const INVISIBLE_MILLIS: i64 = 10_000;
 
 const REVIVE_TOPIC: &str = "rmq_sys_REVIVE_LOG_c";
@@ -52,10 +52,10 @@ fn build_request(code: i32, fields: &[(&str, &str)]) -> Command {
 
 fn call(bench: &mut Bench, code: i32, fields: &[(&str, &str)]) -> Command {
     let id = bench.send(build_request(code, fields));
-    bench.answer(id).expect("answered at once")
+    bench.answer(id).expect("the broker responds at once")
 }
 
-/// A pop that waits for 20 s.
+/// Sends a pop with a poll time of 20 s.
 fn poll(bench: &mut Bench, fields: &[(&str, &str)]) -> RequestId {
     bench.send(build_request(request::POP_MESSAGE, &[&[("pollTime", "20000")], fields].concat()))
 }
@@ -91,7 +91,7 @@ fn summary(popped: &[ReceivedMessage]) -> String {
         .join(" ")
 }
 
-/// What a poll has got; none while it waits.
+/// Returns the summary of the messages that a poll received, or `None` while it is still waiting.
 fn poll_result(bench: &mut Bench, id: RequestId) -> Option<String> {
     bench.answer(id).map(|response| summary(&messages(&response)))
 }
@@ -111,7 +111,7 @@ fn ack(bench: &mut Bench, popped: &ReceivedMessage) {
     assert_eq!(call_with_handle(bench, request::ACK_MESSAGE, &popped.handle, &[]).code, 0);
 }
 
-/// The code of the answer.
+/// Changes the invisible time of a message and returns the response code.
 fn change_invisible_time(
     bench: &mut Bench,
     popped: &ReceivedMessage,
@@ -143,18 +143,19 @@ fn reset(bench: &mut Bench, offset: &str) {
     assert_eq!(call(bench, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields).code, 0);
 }
 
-/// Lets time pass in steps, as a broker that wakes for its deadlines sees it.
+/// Advances time in steps of 250 ms, to imitate a broker that wakes up for its deadlines.
 fn wait(bench: &mut Bench, millis: i64) {
     (0..millis / 250).for_each(|_| bench.pass(250));
 }
 
-/// The broker forgets all but its log and its tables; without `has_offsets` those were never saved.
+/// Restarts the broker with only its commit log and metadata tables. If `has_offsets` is false, the consumer offsets
+/// are lost as if they had never been saved.
 fn restart(bench: &mut Bench, has_offsets: bool) {
     restart_without_turn(bench, has_offsets);
     bench.pass(1);
 }
 
-/// The same, before its first turn.
+/// Restarts the broker like `restart`, but does not run its first turn.
 fn restart_without_turn(bench: &mut Bench, has_offsets: bool) {
     let core = &bench.machine.core;
     let loaded = LoadedMetadata {

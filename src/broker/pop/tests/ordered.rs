@@ -59,7 +59,7 @@ fn the_last_ack_commits_past_filtered_out_messages() {
 const ORDERED_ALL: &[(&str, &str)] = &[("order", "true")];
 const ORDERED_ONE: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "1")];
 
-/// A broker that has given out `a b c` and holds `d`; `b` and `c` are acknowledged.
+/// Returns a broker that has delivered `a b c` but not `d`, with `b` and `c` acknowledged.
 fn with_unacked_head() -> (Bench, Vec<ReceivedMessage>) {
     let mut bench = broker("", &["a", "b", "c"]);
     let popped = pop(&mut bench, ORDERED_ALL);

@@ -31,7 +31,7 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
     let master = &mut broker("", &["a"]);
     assert_eq!(summary(&pop(master, &[])), "a");
     wait(master, INVISIBLE_MILLIS + 500);
-    // The message, its checkpoint, and the three records of the revival.
+    // The commit log holds the message, its checkpoint, and the three records of the revive: marker, copy and ack.
     for records in 2..=5 {
         let (next, mut at) = (&mut broker("", &[]), PhysicalOffset(0));
         next.machine.core.metadata.topics.get_or_create(next.now.wall, "%RETRY%g_t", 1, false, 0);
@@ -68,7 +68,7 @@ fn with_sync_flush_a_response_waits_for_its_record() {
     let waiting = poll(bench, &[]);
     assert_eq!(poll_result(bench, waiting), None);
     let is_charge = |action: &Action| matches!(action, Action::ChargeResponse { to, bytes: 1.. } if *to == waiting);
-    assert!(bench.outside.iter().any(is_charge), "it counts among the outbound bytes meanwhile");
+    assert!(bench.outside.iter().any(is_charge), "the waiting response counts towards the outbound bytes");
     bench.jobs_run = true;
     bench.pass(1);
     assert_eq!(poll_result(bench, waiting).as_deref(), Some("a"));
@@ -115,7 +115,7 @@ fn a_flush_timeout_does_not_count_as_a_delivery_attempt() {
     assert_eq!(poll_result(bench, waiting).as_deref(), Some("a"));
 }
 
-/// As Java 5.5.0 wrote it, but for names and times.
+/// A checkpoint record as written by Java 5.5.0, with only the names and times changed.
 const JAVA_CHECKPOINT: &str = r#"{"bm":0,"bn":"b","c":"g","d":[0,1,2],"it":10000,"n":3,"pt":1699999999000,"q":0,"reviveTime":1700000009000,"ro":0,"so":0,"sp":false,"t":"t"}"#;
 
 #[test]

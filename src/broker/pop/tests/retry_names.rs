@@ -38,7 +38,7 @@ fn groups_that_share_a_retry_topic_get_and_lose_only_their_own_retries() {
             ["b_d'", "", "t"],
         ),
         (|bench| delete_group(bench, "a", true), ["b_d", "d'", "t"]),
-        // As `mqadmin deleteSubGroup` does it.
+        // This is the sequence of requests that `mqadmin deleteSubGroup` sends.
         (
             |bench| {
                 delete_group(bench, "a_b_d", true);

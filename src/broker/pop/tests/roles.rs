@@ -9,7 +9,7 @@ use crate::config::Role;
 use crate::protocol::codes::own;
 use crate::protocol::ids::{BrokerId, QueueOffset};
 
-/// The broker is a slave with the log that it has; its master is there, or is not.
+/// Turns the broker into a slave that keeps its commit log. `members` lists the online broker ids; 0 is the master.
 fn become_slave(bench: &mut Bench, members: &[i64]) {
     bench.machine.core.turn.set_role(Role::Slave, BrokerId(1));
     bench.event(Event::MembersUpdated(Members(
@@ -40,13 +40,13 @@ fn acting_master_serves_pops_and_the_master_redelivers_only_unacked_ones() {
     assert_eq!(summary(&pop(bench, &[])), "left");
 }
 
-/// The slave steps back, and its master begins with the slave's offsets and with what that hands over.
+/// Steps the acting master down, then starts its master with the slave's offsets and handover records.
 fn master_returns(bench: &mut Bench) {
     master_enters_pre_online(bench);
     bench.pass(1);
 }
 
-/// The same, before it serves.
+/// Does the same as `master_returns`, but stops before the master begins to serve consumers.
 fn master_enters_pre_online(bench: &mut Bench) {
     let handover = bench.ask(own::STEP_DOWN, &[], "").body.to_bytes();
     assert_eq!(call(bench, request::POP_MESSAGE, &[]).code, 14);
@@ -73,7 +73,7 @@ fn messages_acked_at_a_slave_are_not_redelivered_by_its_master() {
     master_returns(bench);
     assert_eq!(poll_result(bench, waiting), Some(String::new()));
     ack(bench, &popped_at_slave[3]);
-    // The log has it all by now.
+    // By now the master has written all handed-over state to its commit log.
     restart(bench, true);
     let new = pop(bench, &[]);
     assert_eq!(summary(&new), "new");

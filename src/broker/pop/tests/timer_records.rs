@@ -1,17 +1,17 @@
-//! Checkpoints with a twin in a timer, and handles from before a restart.
+//! Tests of checkpoints that are also sent through a timer (as a "twin"), and of receipt handles from before a restart.
 
 use super::*;
 use crate::broker::testing::send_fields;
 use crate::protocol::topic_name::REVIVE_GROUP;
 
-/// An invisible time for which a checkpoint has a twin.
+/// An invisible time long enough that the checkpoint is also sent through a timer.
 const LONG_INVISIBLE_MILLIS: i64 = 130_000;
 
 fn pop_long(bench: &mut Bench) -> Vec<ReceivedMessage> {
     pop(bench, &[("invisibleTime", &LONG_INVISIBLE_MILLIS.to_string())])
 }
 
-/// Sends timers of another topic that are due in so many milliseconds.
+/// Sends `count` timer messages to another topic that are due in `millis` milliseconds.
 fn send_timers(bench: &mut Bench, count: usize, millis: i64) {
     bench.create_topic("other");
     let properties = format!("TIMER_DELIVER_MS\u{1}{}", bench.now.wall.plus(millis));
@@ -23,7 +23,7 @@ fn send_timers(bench: &mut Bench, count: usize, millis: i64) {
 #[test]
 fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
     let bench = &mut broker("", &["acked", "left"]);
-    // A burst in the slot of the twin, which later slots pass.
+    // Put a burst of timers into the slot of the checkpoint's timer, so that timers in later slots overtake it.
     send_timers(bench, 4_200, LONG_INVISIBLE_MILLIS - 1_000);
     let popped = pop_long(bench);
     ack(bench, &popped[0]);
@@ -122,7 +122,7 @@ fn a_timer_checkpoint_from_before_a_restart_does_not_undo_an_ack() {
     bench.pass(1);
     restart(bench, true);
     ack(bench, &popped[0]);
-    // The twin has fired, and the ack that follows it has not.
+    // The checkpoint's timer has fired, but the timer of its ack has not.
     bench.pass(LONG_INVISIBLE_MILLIS - 500);
     assert_eq!(change_invisible_time(bench, &popped[0], 0, &[]), 208);
     wait(bench, 5_000);

@@ -30,7 +30,11 @@ fn the_first_handle_stays_valid_after_extensions() {
     assert_eq!(summary(&pop(bench, &[])), "");
     assert_eq!(change_invisible_time(bench, &popped[0], 0, &[("exactHandle", "true")]), 208);
     ack(bench, &popped[0]);
-    assert_eq!(change_invisible_time(bench, &popped[0], 0, &[]), 208, "what is finished is not brought back");
+    assert_eq!(
+        change_invisible_time(bench, &popped[0], 0, &[]),
+        208,
+        "an acknowledged message is not put in flight again"
+    );
     bench.pass(1);
     assert_eq!(summary(&pop(bench, &[])), "b'");
 }
@@ -165,7 +169,8 @@ fn priority_factor_sets_the_share_of_pops_served_by_priority() {
     for priority in ["0", "1"].repeat(100) {
         bench.produce("t", 0, priority, &format!("{}\u{1}{priority}", key::PRIORITY));
     }
-    // The others take turns, so about half of them begin with the higher one too.
+    // The pops that ignore priority rotate through the queues, so about half of them also start with the higher
+    // priority.
     for (factor, expected) in [("100", 100), ("60", 80), ("0", 50)] {
         let group = format!(r#"{{"groupName":"{factor}","attributes":{{"+priority.factor":"{factor}"}}}}"#);
         assert_eq!(bench.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);

@@ -1,18 +1,18 @@
-//! What admin operations do to the retries of a group.
+//! Effects of admin operations on the retries of a group.
 //!
 //! ```text
 //! operation                    POP retries (%RETRY%group_topic)    pull retries (%RETRY%group and the delay levels)
-//! skip, reset forwards         discarded                           those of the topic are discarded
-//! rewind                       kept                                kept
+//! skip, forward reset          discarded                           those of the topic are discarded
+//! backward reset               kept                                kept
 //! delete a topic               deleted with their retry topic      those of the topic are discarded
 //! delete a group and offsets   deleted with their retry topics     discarded
 //! ```
 //!
-//! `consumption/reset.rs` tells a skip from a rewind. A retry does not name its original offset, so a rewind also keeps the retries of the messages that
-//! it replays, as in Java.
+//! `offsets/reset_plan.rs` distinguishes a skip from a backward reset. A retry does not record its original offset, so
+//! a backward reset also keeps the retries of the messages that it replays, as in Java.
 //!
-//! A retry topic that another group may use as well is never deleted implicitly: the retries of the one group are discarded instead
-//! (`consumption/retry_filter.rs`).
+//! A retry topic that another group may also use is never deleted implicitly. The retries of the affected group are
+//! discarded instead (`filter/retry.rs`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -32,10 +32,10 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::pop::Source;
 use crate::protocol::topic_name::{self, RETRY_PREFIX};
 
-/// Bytes of the attributes of one retry topic: room for about a hundred discards.
+/// Maximum size of the attributes of one retry topic. It is enough to record about a hundred discards.
 const ATTRIBUTE_BYTES_MAX: usize = 8 << 10;
 
-/// Every group and topic whose POP retry topic has this name.
+/// Returns every pair of group and topic whose POP retry topic would have this name.
 fn possible_owners(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
     let rest = retry_topic.strip_prefix(RETRY_PREFIX).unwrap_or_default();
     rest.match_indices(['_', '+']).map(|(at, _)| (&rest[..at], &rest[at + 1..]))
@@ -49,17 +49,18 @@ fn to_topic_group((group, topic): (&str, &str)) -> TopicGroup {
 pub(crate) struct RetryTopics<'a> {
     catalogue: &'a mut Catalogue,
     offsets: &'a mut ConsumerOffsets,
-    pops: &'a mut PopState,
+    pop: &'a mut PopState,
     turn: &'a Turn,
 }
 
 impl<'a> RetryTopics<'a> {
     pub fn new(core: &'a mut Core) -> RetryTopics<'a> {
-        let Core { metadata: catalogue, consumption, pop: pops, turn, .. } = core;
-        RetryTopics { catalogue, offsets: &mut consumption.offsets, pops, turn }
+        let Core { metadata: catalogue, consumption, pop, turn, .. } = core;
+        RetryTopics { catalogue, offsets: &mut consumption.offsets, pop, turn }
     }
 
-    /// An operator is about to set these offsets of a group. They are sorted by queue.
+    /// Prepares for an operator's reset of a group to `offsets`, which are sorted by queue. Notifies POP, and discards
+    /// the retries from queues that the reset skips forward.
     pub fn before_offset_reset(
         &mut self,
         topic_group: &TopicGroup,
@@ -75,7 +76,7 @@ impl<'a> RetryTopics<'a> {
         let skipped = reset_plan::skipped_queues(target, &moves.collect::<Vec<_>>(), self.turn.time.wall);
         for &(queue, to) in offsets {
             let is_skipped = skipped.iter().any(|queues| queues.contains(&queue.0));
-            self.pops.on_offset_reset(
+            self.pop.on_offset_reset(
                 &topic_group.topic,
                 &topic_group.group,
                 queue,
@@ -87,9 +88,10 @@ impl<'a> RetryTopics<'a> {
         }
     }
 
-    /// How far a group has come in a queue; its committed offset may lag behind that. Unknown until POP has read its log.
+    /// Returns a group's actual position in a queue, which its committed offset may lag behind. Returns `None` until
+    /// POP has replayed the revive topic.
     fn consumer_offset(&self, topic_group: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
-        let cursor = self.pops.leases()?.cursor(&GroupQueue { topic_group: topic_group.clone(), id });
+        let cursor = self.pop.leases()?.cursor(&GroupQueue { topic_group: topic_group.clone(), id });
         match cursor.filter(|cursor| cursor.committed == self.offsets.committed(topic_group, id)) {
             Some(cursor) => Some(cursor.committable_offset()),
             None => self.offsets.pull_position(&topic_group.topic, &topic_group.group, id),
@@ -98,7 +100,7 @@ impl<'a> RetryTopics<'a> {
 
     /// Discards the POP and pull retries that come from these queues.
     fn discard_skipped(&mut self, topic_group: &TopicGroup, queues: Range<i32>) {
-        // The group may have retries from queues that the topic no longer has, and is not moved in those.
+        // The group may have retries from queues that the topic no longer has. The reset does not cover those queues.
         let readable = self.catalogue.topics.get(&topic_group.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
         let covers_all_queues =
             queues == (0..readable) && self.offsets.queues_of(topic_group).iter().all(|id| id.0 < readable);
@@ -113,11 +115,13 @@ impl<'a> RetryTopics<'a> {
         );
     }
 
-    /// A topic is about to be deleted. Returns the topics to delete: as a rule, itself and its POP retry topics.
+    /// Prepares for the deletion of a topic. Returns the topics to delete, usually the topic itself and its POP retry
+    /// topics.
     pub fn before_topic_deletion(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
         if has_pull_group(self.catalogue, self.offsets, topic) && self.has_pop_consumers(topic) {
             tracing::info!(broker = %self.turn.identity, %topic,
-                "retry topic not deleted, because it also holds the POP retries of another group; its pull retries are discarded");
+                "retry topic not deleted, because it also holds the POP retries of another group; its pull retries \
+                 are discarded");
             self.update_topic(topic, |config| drop(config.attributes.remove(PULL_GROUP_DELETED)));
             self.discard(topic, RetryOwner::Pull(None), None);
             return Vec::new();
@@ -131,9 +135,10 @@ impl<'a> RetryTopics<'a> {
         [vec![Arc::clone(topic)], self.remove_pop_retries(&topic_groups)].concat()
     }
 
-    /// A group is about to be deleted. Returns the retry topics to delete with it. A group that keeps its offsets keeps its retries too.
+    /// Prepares for the deletion of a group. Returns the retry topics to delete with it. A group that keeps its offsets
+    /// keeps its retries too.
     pub fn before_group_deletion(&mut self, group: &Arc<str>, keeps_offsets: bool) -> Vec<Arc<str>> {
-        self.pops.on_group_deleted(group, keeps_offsets);
+        self.pop.on_group_deleted(group, keeps_offsets);
         let pull_retry_topic: Arc<str> = topic_name::retry_topic(group).into();
         if self.has_pop_consumers(&pull_retry_topic) {
             self.update_topic(&pull_retry_topic, |config| {
@@ -150,7 +155,8 @@ impl<'a> RetryTopics<'a> {
         self.remove_pop_retries(&topic_groups)
     }
 
-    /// Offsets do not name all of them: a group that was deleted by an older release has left its retry topics behind.
+    /// Returns the matching pairs of topic and group, derived from the names of existing retry topics. The offset table
+    /// does not list them all, because older releases left retry topics behind when they deleted a group.
     fn topic_groups_with_retry_topic(&self, is_wanted: impl Fn((&str, &str)) -> bool) -> BTreeSet<TopicGroup> {
         let all = self.catalogue.topics.names().flat_map(|name| possible_owners(name));
         all.filter(|owner| is_wanted(*owner)).map(to_topic_group).collect()
@@ -170,7 +176,7 @@ impl<'a> RetryTopics<'a> {
         unused
     }
 
-    /// Whether anybody but `pair` may have retries in the topic.
+    /// Returns whether any consumer other than `topic_group` may have retries in the topic.
     fn is_shared(&self, retry_topic: &Arc<str>, topic_group: &TopicGroup) -> bool {
         let may_pop = |other: TopicGroup| {
             self.catalogue.topics.get(&other.topic).is_some()
@@ -185,7 +191,8 @@ impl<'a> RetryTopics<'a> {
         possible_owners(retry_topic).any(|owner| self.offsets.contains(&to_topic_group(owner)))
     }
 
-    /// The POP retry topics of a pair that exist, in both forms. One that a crash has left in the log and not in the table is listed again.
+    /// Returns the existing POP retry topics of a topic and group, in both the v1 and v2 naming. A topic that a crash
+    /// left in the commit log but not in the topic table is added to the table again.
     fn pop_retry_topics(&mut self, topic_group: &TopicGroup) -> Vec<Arc<str>> {
         let names =
             [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&topic_group.topic, &topic_group.group));
@@ -202,16 +209,16 @@ impl<'a> RetryTopics<'a> {
 
     fn discard_pop_retries(&mut self, retry_topic: &Arc<str>, group: &Arc<str>, queues: Option<Range<i32>>) {
         let stored = TopicGroup { topic: Arc::clone(retry_topic), group: Arc::clone(group) };
-        // The filter would skip them too, but until the next pop they would count as lag.
+        // The retry filter would skip these messages too, but they would count as lag until the next pop.
         for id in self.offsets.queues_of(&stored).into_iter().filter(|_| queues.is_none()) {
             let end = self.turn.view.queue_range(retry_topic, id).max;
             self.offsets.commit(self.turn.time.wall, retry_topic, group, id, end);
-            self.pops.on_offset_reset(retry_topic, group, id, QueueOffset(0));
+            self.pop.on_offset_reset(retry_topic, group, id, QueueOffset(0));
         }
         self.discard(retry_topic, RetryOwner::Pop(Arc::clone(group)), queues);
     }
 
-    /// Discards the retries that are in the log now.
+    /// Marks the matching retries that are currently in the commit log as discarded.
     fn discard(&mut self, retry_topic: &str, owner: RetryOwner, queues: Option<Range<i32>>) {
         let turn = self.turn;
         let (log_start, end) = turn.view.log_range();
@@ -222,7 +229,8 @@ impl<'a> RetryTopics<'a> {
             let evicted = discard.add_to(&mut config.attributes, log_start, bytes_max);
             if evicted > 0 {
                 tracing::warn!(broker = %turn.identity, topic = retry_topic, evicted,
-                    "too many resets and deletions to remember: retries that the oldest of them discarded may be delivered");
+                    "too many resets and deletions are recorded for this retry topic; dropped the oldest, so \
+                     retries that they discarded may be delivered");
             }
         });
     }

@@ -1,11 +1,14 @@
-//! CONSUMER_SEND_MSG_BACK (36): a consumer gives a message back; it comes again through %RETRY%group after a delay, or
-//! goes to %DLQ%group when it was tried too often (Java: `AbstractSendMessageProcessor.consumerSendMsgBack`).
+//! Handler of CONSUMER_SEND_MSG_BACK (36). A message that a consumer sends back is redelivered through %RETRY%group
+//! after a delay, or goes to %DLQ%group after too many attempts (Java:
+//! `AbstractSendMessageProcessor.consumerSendMsgBack`).
 //!
-//! The answer comes as soon as the message is in the log, as in Java: a client that hears of a late sync or slave, or hears nothing in
-//! time, gives the message back once more, and it comes twice. Only a DLedger group is waited for, which could still lose it.
+//! As in Java, the response is sent as soon as the message is in the commit log. A client that got a flush or slave
+//! timeout, or no response in time, would send the message back again and receive it twice. Only a DLedger group waits
+//! for replication, because it could still lose the message.
 //!
-//! A broker that is being drained refuses retries, which clients then send to another broker. It does store dead letters: an ordered consumer cannot
-//! pass a message before its dead letter is stored, so the broker would never become empty.
+//! A broker that is being drained rejects retries, which clients then send to another broker. It does store dead
+//! letters: an ordered consumer cannot advance past a message until its dead letter is stored, so the broker would
+//! never become empty.
 
 use std::sync::Arc;
 
@@ -50,12 +53,13 @@ pub struct SendBack {
 }
 
 impl SendBack {
-    /// Who waits.
+    /// Returns the id of the request that awaits the response.
     pub(in crate::broker) fn to(&self) -> RequestId {
         self.to
     }
 
-    /// The delay level after so many tries: the client's, or each time the next one.
+    /// Returns the delay level that the client requested or, if it left the choice to the broker, one that rises with
+    /// each attempt.
     fn delay_level_for(&self, reconsume_times: i32) -> i32 {
         if self.delay_level == 0 { FIRST_RETRY_LEVEL.saturating_add(reconsume_times) } else { self.delay_level }
     }
@@ -94,7 +98,8 @@ impl Core {
     }
 }
 
-/// The retry topic of a group. A slave makes no topic: the master that takes the message does.
+/// Returns the retry topic of a group, creating it if needed. A slave creates no topic; the master that receives the
+/// message does.
 fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> Result<Arc<str>, Error> {
     if !perm::is_writable(i32::from(turn.config.requests.permission)) {
         return Err(Error::BrokerNotWritable { broker: turn.config.addresses.client.to_string() });
@@ -115,7 +120,7 @@ fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> 
     Ok(retry_topic)
 }
 
-/// The message was found; its copy goes to the retry or the dead letter topic.
+/// Continues a send-back once its message has been read, and writes the copy to the retry or dead letter topic.
 pub(in crate::broker) fn on_send_back_record(
     catalogue: &mut Catalogue,
     schedule: &Schedule,
@@ -128,7 +133,7 @@ pub(in crate::broker) fn on_send_back_record(
     let missing = || Error::MessageNotFound { offset: send_back.physical_offset };
     let record = record.ok_or_else(missing)?;
     let message = RecordView::parse(&record, BodyCrc::Trust).map_err(|_| missing())?;
-    // A late retry would look like one of a new topic with that name.
+    // Drop the retry if its topic was deleted, or it would appear to belong to a new topic of the same name.
     let is_deleted = |topic| turn.view.is_deleted_after(topic, message.physical_offset) == Some(true);
     let retried_topic = message.property(key::RETRY_TOPIC).filter(|_| topic_name::is_retry(message.topic));
     if is_deleted(retried_topic.unwrap_or(message.topic)) {
@@ -177,7 +182,7 @@ pub(in crate::broker) fn on_send_back_record(
         body: record.slice_ref(message.body),
     };
     if !property_limit::shrink_to_limit(&mut copy) {
-        // Bytes that are not UTF-8 have grown in the conversion to text.
+        // Keep the original properties: bytes that are not valid UTF-8 grew when they were converted to text.
         copy.properties = record.slice_ref(message.properties);
     }
     let (to, group) = (send_back.to, Arc::clone(&send_back.group));
@@ -189,22 +194,25 @@ pub(in crate::broker) fn on_send_back_record(
         ));
         return Ok(());
     }
-    // The consumer's offset passes the message next, and may reach the next master sooner than this copy.
+    // A DLedger group waits for replication: the consumer's offset passes the message next, and may reach the next
+    // master before this copy does.
     let goal = leadership.durability_goal(turn, leadership.replica().is_some())?;
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability: goal };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())
 }
 
-/// Clients repeat a failed dead letter silently, so the operator has to hear of it from the broker.
+/// Logs that a dead letter could not be stored. Clients retry silently, so only the broker can alert the operator.
 pub(in crate::broker) fn warn_dead_letter_failed(turn: &Turn, topic: &str, group: &str, error: &Error) {
     tracing::warn!(
         broker = %turn.identity, topic, group, %error,
-        "dead letter not stored; the message stays in its queue, and an ordered consumer waits until a later attempt succeeds"
+        "dead letter not stored; the message stays in its queue, and an ordered consumer waits until a later \
+         attempt succeeds"
     );
 }
 
-/// The dead letter topic of a group; a slave makes none, as above.
+/// Returns the dead letter topic of a group, creating it if needed. A slave creates no topic; the master that receives
+/// the message does.
 fn dead_letter_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str) -> Result<Arc<str>, Error> {
     if turn.is_slave() {
         return Ok(topic_name::dlq_topic(group).into());

@@ -1,4 +1,4 @@
-//! A client's share of a topic needs the queues of all brokers, which NameServers know.
+//! Queue assignment for clients. It needs the topic's queues on all brokers, so it fetches the route from a NameServer.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::protocol::headers::namesrv::RouteRequest;
 use crate::protocol::json;
 use crate::remoting::Client;
 
-/// How long one NameServer may take; the client waits for 3 s.
+/// The timeout for each NameServer. The client waits for 3 s in total.
 const ROUTE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ActorHost {
-    /// Answers with the share of the queues that the topic has now.
+    /// Fetches the topic's current route and responds with the queues assigned to the client.
     pub(super) fn query_assignment(&mut self, to: RequestId, assignment: ClientAssignment) {
         let Some(slot) = self.slots.remove(&to) else { return };
         let (client, servers) = (self.resources.client.clone(), (self.resources.name_servers)());
@@ -28,7 +28,7 @@ impl ActorHost {
     }
 }
 
-/// What the first NameServer says that knows the topic.
+/// Returns the route from the first NameServer that knows the topic.
 async fn fetch_route(client: &Client, servers: &[String], topic: &str) -> Option<TopicRouteData> {
     for server in servers {
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };

@@ -1,7 +1,8 @@
-//! Messages that are read for pops count against `outbound_bytes` from before the read until they are written.
+//! Backpressure for POP responses. Their messages count against `outbound_bytes` from before the read until they are
+//! written to the socket.
 //!
 //! ```text
-//! permit: a reader may read --> charge: until the turn ends --> charge: while the response waits for the log --> outbox
+//! permit: a reader may read --> charge: until the turn ends --> charge: while the response awaits durability --> outbox
 //! ```
 
 use std::sync::Arc;
@@ -15,14 +16,14 @@ use crate::remoting::{Connection, ConnectionId, OutboundCharge, ReadPermit, Repl
 
 #[derive(Default)]
 pub(super) struct Backpressure {
-    /// Connections for which a reader waits until they have room.
+    /// Connections on which a task is waiting for outbound capacity.
     congested: HashSet<ConnectionId>,
-    /// The room of connections that were relieved in this turn. Their next read gets it, or pulls could always take it
-    /// first.
+    /// Permits of connections whose congestion cleared in this turn. They are kept for the next scan, or pulls could
+    /// always take the capacity first.
     permits: HashMap<ConnectionId, ReadPermit>,
-    /// For the messages that this turn makes into responses.
+    /// Charges for the messages that this turn puts into responses.
     turn_charges: Vec<OutboundCharge>,
-    /// For responses that wait for the log.
+    /// Charges for responses that wait for commit log durability.
     response_charges: HashMap<RequestId, OutboundCharge>,
 }
 

@@ -1,18 +1,18 @@
-//! Whether waiting a moment makes a batch larger.
+//! The heuristic that decides whether the actor yields before a turn to get a larger batch.
 //!
-//! The runtime runs a task that was woken before the tasks that wait for their turn. So of sixteen connections whose requests came in
-//! together the first one's task would wake the actor, the actor would store one message, and so on: one write a message. When many
-//! connections have been asking and some of their tasks wait, the actor lets them run first. Otherwise it does not, because going to the end of
-//! the queue wakes an idle thread, which costs more than it can gain.
+//! The runtime runs a newly woken task ahead of tasks that are already queued. If sixteen connections receive requests
+//! together, the first one's task wakes the actor, the actor stores one message, and so on: one write per message. So
+//! when many connections have been active and tasks are queued, the actor lets them run first. Otherwise it does not,
+//! because yielding wakes an idle thread, which costs more than it gains.
 
 use crate::remoting::ConnectionId;
 
-/// Requests of one look.
+/// The number of requests in one observation window.
 const WINDOW_REQUESTS: u32 = 32;
-/// Connections among them that make a crowd.
+/// The number of distinct connections in a window that counts as many.
 const MANY_CONNECTIONS: u32 = 4;
 
-/// How many connections the latest requests came from.
+/// Tracks whether recent requests came from many connections.
 #[derive(Debug, Default)]
 pub(super) struct RecentConnections {
     /// One bit per connection, by its number modulo 64.
@@ -43,9 +43,9 @@ mod tests {
     use super::*;
 
     fn check(connections: impl IntoIterator<Item = u64>, has_many: bool) {
-        let mut crowd = RecentConnections::default();
-        connections.into_iter().for_each(|connection| crowd.record_request(ConnectionId(connection)));
-        assert_eq!(crowd.has_many(), has_many, "{crowd:?}");
+        let mut recent = RecentConnections::default();
+        connections.into_iter().for_each(|connection| recent.record_request(ConnectionId(connection)));
+        assert_eq!(recent.has_many(), has_many, "{recent:?}");
     }
 
     #[test]
@@ -55,7 +55,7 @@ mod tests {
         check((0..32).map(|number| number % 16), true);
         check((0..32).map(|number| number % 3), false);
         check((0..32).map(|number| number % 4), true);
-        // One that goes on alone is none.
+        // A later window with a single connection resets the result.
         check((0..64).map(|number| if number < 32 { number } else { 7 }), false);
     }
 }

@@ -1,4 +1,4 @@
-//! What other brokers do for this one: members of its group that are asked, masters that take messages.
+//! Requests to other brokers: calls to members of the group, and messages forwarded to other masters.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::protocol::command::Command;
 use crate::remoting::CallError;
 use crate::store::NewMessage;
 
-/// How long the broker whose log is copied may take for an answer.
+/// The timeout for requests to the broker that this one replicates from.
 const UPSTREAM_TIMEOUT_MILLIS: u64 = 10_000;
 
 impl ActorHost {
-    /// Asks another broker; every call comes back, because each has a time limit.
+    /// Sends a request to another broker. The timeout ensures that every call ends in an `Event::CallCompleted`.
     pub(super) fn call_member(&self, address: Option<String>, command: Command, timeout_millis: u64, then: AfterCall) {
         let (client, results) = (self.resources.client.clone(), self.resources.results.clone());
         let task = async move {
@@ -24,25 +24,25 @@ impl ActorHost {
             let response = match &address {
                 Some(address) => client.call(address, command, timeout).await.map_err(|error| {
                     if should_reset_connection(&then, &error) {
-                        client.forget(address, "no answer");
+                        client.forget(address, "no response");
                     }
                     error.to_string()
                 }),
-                None => Err("nobody has said where it takes requests".to_owned()),
+                None => Err("the broker's request address is not known yet".to_owned()),
             };
-            // An actor that has ended waits for nothing.
+            // The send fails only if the actor has ended and no longer needs the result.
             let _ended = results.send(Inbound::Event(Event::CallCompleted { then, response })).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
     }
 
-    /// Asks the broker whose log is copied, where it takes requests.
+    /// Sends a request to the broker that this one replicates from.
     pub(super) fn call_upstream(&self, command: Command, then: AfterCall) {
         let address = self.resources.upstream.borrow().address.clone();
         self.call_member(address, command, UPSTREAM_TIMEOUT_MILLIS, then);
     }
 
-    /// Gives a message to whoever brings it to another master.
+    /// Queues a message for the task that forwards messages to other masters.
     pub(super) fn escape(&self, message: NewMessage, queues: i32, then: AfterEscape) {
         let (done, stored) = oneshot::channel();
         let refused = self.resources.escapes.try_send(EscapeRequest { message, queues, done }).err();
@@ -50,7 +50,9 @@ impl ActorHost {
         let task = async move {
             let result = match refused {
                 Some(refused) => Err(format!("too many messages are on their way to other masters ({refused})")),
-                None => stored.await.unwrap_or_else(|_| Err("nobody brings messages to other masters".to_owned())),
+                None => stored
+                    .await
+                    .unwrap_or_else(|_| Err("the task that forwards messages to other masters has stopped".to_owned())),
             };
             let _ended = results.send(Inbound::Event(Event::Escaped { then, result })).await;
         };
@@ -58,7 +60,8 @@ impl ActorHost {
     }
 }
 
-/// A replica keeps its own pace: the client's pauses of seconds between attempts would be those of its producers.
+/// Returns whether to reset the client's connection state after a failed call. Controller mode schedules its own
+/// retries, and the client's reconnect backoff of several seconds would stall producers for as long.
 fn should_reset_connection(then: &AfterCall, error: &CallError) -> bool {
     let AfterCall::ControllerMode(request) = then else { return false };
     match error {

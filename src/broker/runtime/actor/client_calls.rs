@@ -1,4 +1,4 @@
-//! Requests the actor sends to clients, for an administrator who waits or a consumer that has answered.
+//! Requests from the broker to clients: forwarded admin requests and pushed reply messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use crate::env::{TaskKind, mailbox};
 use crate::protocol::command::Command;
 use crate::remoting::ConnectionId;
 
-/// A client has this long to answer a request of ours (Java: 10 s for 307, 309 and 326).
+/// The timeout for a request to a client (Java: 10 s for request codes 307, 309 and 326).
 const CLIENT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// All clients together have this long for 223: less than the 5 s that Java's tools wait, so that one silent client does not
-/// take the answers of the others away.
+/// The timeout for querying all clients for their consumer status (code 223). It is below the 5 s that Java's admin
+/// tools wait, so that one silent client does not cost the responses of the others.
 const ALL_RESPONSES_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl ActorHost {
-    /// Sends a request to a client and relays its answer, or says why there is none.
+    /// Sends a request to a client and relays its response, or responds with an error.
     pub(super) fn call_client(&mut self, to: ConnectionId, command: Command, then: RequestId) {
         let Some(slot) = self.slots.remove(&then) else { return };
         let Some(connection) = self.connections.get(&to).cloned() else {
@@ -33,7 +33,7 @@ impl ActorHost {
         let task = async move {
             let response = connection.call(command, CLIENT_RESPONSE_TIMEOUT).await;
             slot.respond(response.unwrap_or_else(|error| {
-                tracing::debug!(client, %error, "no answer of a client");
+                tracing::debug!(client, %error, "client did not respond");
                 let millis = u64::try_from(CLIENT_RESPONSE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
                 Error::ConsumerTimeout { client, millis }.to_response()
             }));
@@ -41,7 +41,7 @@ impl ActorHost {
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
     }
 
-    /// Gives a reply to the client that has asked; what it says goes back to the core.
+    /// Pushes a reply message to the requesting client and reports the client's response to the core.
     pub(super) fn push_reply(&self, to: ConnectionId, command: Command, reply: Box<PendingReply>) {
         let (connection, results) = (self.connections.get(&to).cloned(), self.resources.results.clone());
         let task = async move {
@@ -51,13 +51,13 @@ impl ActorHost {
                 }
                 None => Err("the client has just disconnected".to_owned()),
             };
-            // An actor that has ended waits for nothing.
+            // The send fails only if the actor has ended and no longer needs the result.
             let _ended = results.send(Inbound::Event(Event::ReplyPushed { reply, response })).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
     }
 
-    /// Sends a request to several clients at the same time and answers with what they say.
+    /// Sends a request to several clients concurrently and responds with their merged responses.
     pub(super) fn call_clients(&mut self, clients: Vec<(Arc<str>, ConnectionId)>, command: &Command, then: RequestId) {
         let Some(slot) = self.slots.remove(&then) else { return };
         let (responses, mut gathered) = mailbox::bounded(clients.len());
@@ -66,9 +66,9 @@ impl ActorHost {
             let (responses, command) = (responses.clone(), command.clone());
             let task = async move {
                 match connection.call(command, ALL_RESPONSES_TIMEOUT).await {
-                    // Who gathers waits for all senders; there is room for each.
+                    // This cannot fail: the channel has a slot per client, and its receiver outlives all senders.
                     Ok(response) => drop(responses.try_send((client, response))),
-                    Err(error) => tracing::debug!(%client, %error, "no answer of a client"),
+                    Err(error) => tracing::debug!(%client, %error, "client did not respond"),
                 }
             };
             drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));

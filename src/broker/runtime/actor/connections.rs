@@ -1,8 +1,11 @@
-//! The connections that this broker knows, and their end.
+//! Tracking of the client connections that the actor knows, and of their closing.
 //!
-//! News of an end overtakes the requests that still wait in the mailbox. So a connection is entered with its first request only while it
-//! is open: what a later one enters is taken out again at once, and what it sends or commits counts, as it was sent before the end.
-//! One that was entered is always found out: by the news, or, when there was no room for those, by a look at all of them.
+//! A close notification can overtake requests that are still in the mailbox. A connection is therefore registered by
+//! its first request only if it is still open. A request of a closed connection is still handled, since it was sent
+//! before the close: its messages and offsets count, but any client state it creates is removed at once.
+//!
+//! The close of a registered connection is always detected, either by its notification or, if the control queue was
+//! full, by a sweep of all connections.
 
 use std::sync::atomic::Ordering;
 
@@ -14,11 +17,11 @@ use crate::broker::engine::machine::Input;
 use crate::remoting::{Connection, ConnectionId};
 
 impl ActorHost {
-    /// Enters the connection of a request; says which it is when it has ended and is not entered.
+    /// Registers the connection of a request. Returns its id instead if it is unregistered and already closed.
     pub(super) fn register_or_report_closed(&mut self, connection: Connection) -> Option<ConnectionId> {
         let id = connection.id();
         match self.connections.entry(id) {
-            // Should it have ended, the news come after this request.
+            // If the connection has closed, its notification is handled after this request.
             Entry::Occupied(_) => None,
             Entry::Vacant(_) if connection.is_closed() => Some(id),
             Entry::Vacant(entry) => {
@@ -30,7 +33,7 @@ impl ActorHost {
 }
 
 impl Actor {
-    /// Nothing of these connections is left.
+    /// Unregisters closed connections and queues an event so that the core drops their state.
     pub(super) fn on_connections_closed(&mut self, connections: &[ConnectionId]) {
         for connection in connections {
             self.host.connections.remove(connection);
@@ -38,7 +41,7 @@ impl Actor {
         }
     }
 
-    /// Finds the connections that have ended when their news had no room.
+    /// Checks all connections if a close notification was dropped because the control queue was full.
     pub(super) fn sweep_closed_connections(&mut self) {
         let missed_closes = &self.host.resources.missed_closes;
         if !missed_closes.load(Ordering::Relaxed) || !missed_closes.swap(false, Ordering::Acquire) {

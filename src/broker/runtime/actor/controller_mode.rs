@@ -1,4 +1,5 @@
-//! What a broker under a Controller asks of its shell: its files, the way of its log, a word to the container.
+//! The actor's I/O in Controller mode: writing state files, switching the master to replicate from, and publishing
+//! status to the container.
 
 use std::path::PathBuf;
 
@@ -29,7 +30,7 @@ impl ActorHost {
         self.follow_leader(master);
     }
 
-    /// Tells the container what the replica is, and when it has handed over.
+    /// Publishes the replica's status to the container, and signals when a requested handover has finished.
     pub(super) fn publish_replica_status(&mut self, core: &Core) {
         if let Some(done) = self.handover_waiter.take_if(|_| core.ha.replica().is_none_or(Replica::is_ready_to_stop)) {
             let _gone = done.send(());

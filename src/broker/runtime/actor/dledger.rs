@@ -1,4 +1,5 @@
-//! What a member of a DLedger group asks of its shell: envelopes, its file, the way of its log.
+//! The actor's I/O for a DLedger member: sending Raft messages, saving Raft state, and switching the leader to
+//! replicate from.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,13 +16,13 @@ use crate::raft::{self, HardState};
 use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
-/// Envelopes taken out of the mailbox at a time.
+/// The maximum number of Raft events received for one turn.
 pub(super) const ENVELOPES_MAX: usize = 64;
 
-/// Where members of the same group in this process give their log.
+/// In-process replication links to the members of the same group that run in this container.
 pub type LocalLinks = BTreeMap<MemberId, LocalLink>;
 
-/// Whom the log follows.
+/// The leader that this member replicates from.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FollowedLeader {
     term: Option<Term>,
@@ -33,13 +34,13 @@ impl ActorHost {
     pub(super) fn send_raft_message(&self, core: &Core, to: MemberId, message: Message) {
         let Some(member) = core.ha.dledger_member() else { return };
         let envelope = Envelope { group: Arc::clone(member.group()), from: member.me(), to, message };
-        // An envelope that is lost is said again or is too late; a full mailbox must not hold the broker up.
+        // Raft tolerates lost messages, so a full queue drops the message instead of blocking the broker.
         if let Err(refused) = self.resources.envelopes.try_send(envelope) {
-            tracing::debug!(broker = %self.resources.owner, %to, %refused, "envelope not sent");
+            tracing::debug!(broker = %self.resources.owner, %to, %refused, "dropped a Raft message that could not be queued");
         }
     }
 
-    /// Writes `raftState`. There is no version before that could be taken for it.
+    /// Writes `raftState`. No backup is kept, so that an outdated state can never be loaded in its place.
     pub(super) fn save_raft_state(&mut self, hard_state: HardState) {
         let (path, content) = (self.resources.raft_state_file.clone(), hard_state.to_file().into_bytes());
         self.replace_file(path, content, None, move |result| {
@@ -50,7 +51,7 @@ impl ActorHost {
         });
     }
 
-    /// The log follows another member, or the same in another term, or nobody.
+    /// Switches replication to a new leader or term, or stops it if `leader` is `None`.
     pub(super) fn follow_member(
         &mut self,
         core: &Core,
@@ -62,7 +63,7 @@ impl ActorHost {
         self.refresh_upstream(core);
     }
 
-    /// The links' tasks see it at once when that is another place than before.
+    /// Publishes the leader's addresses to the replication tasks, waking them only if something changed.
     pub(super) fn refresh_upstream(&self, core: &Core) {
         let FollowedLeader { term, leader, request_address } = self.followed;
         let Some(config) = &core.turn.config.dledger else { return };
@@ -74,7 +75,7 @@ impl ActorHost {
             *current = leader;
             is_changed
         });
-        // Tables are fetched where the leader takes requests.
+        // Metadata is fetched from the leader's request address.
         let upstream =
             Upstream { address: request_address.map(|at| at.to_string()), ha_address: address, local_link: None };
         self.resources.upstream.send_if_modified(|current| {
@@ -84,20 +85,20 @@ impl ActorHost {
         });
     }
 
-    /// What the container is told, and woken for when more has changed than the commit offset.
+    /// Publishes the Raft status to the container, waking it only if more than the commit offset changed.
     pub(super) fn publish_raft_status(&self, core: &Core) {
         let status = core.ha.raft_status();
         self.resources.raft_status.send_if_modified(|current| {
             let without_commit = |status: RaftStatus| RaftStatus { committed: PhysicalOffset(0), ..status };
             let is_changed = current.map(without_commit) != status.map(without_commit);
-            // Whoever looks sees the newest, though nobody is woken for a commit.
+            // Always store the latest status, even when no receiver is woken.
             *current = status;
             is_changed
         });
     }
 }
 
-/// Whether the event is the end of a write of a file.
+/// Returns whether the event reports a finished file write.
 pub(super) fn is_write_completion(event: &Event) -> bool {
     matches!(
         event,

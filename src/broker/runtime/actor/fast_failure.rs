@@ -1,8 +1,9 @@
-//! Sends that have waited behind a log that stood still (Java: `BrokerFastFailure`).
+//! Fast failure of sends that were queued behind a stalled commit log write (Java: `BrokerFastFailure`).
 //!
-//! Their producers may have given up and sent elsewhere. Java refuses whatever has waited for `waitTimeMillsInSendQueue`, for whatever reason;
-//! here only the time counts in which the log took nothing, so that a busy machine refuses nobody whose turn comes late. What comes
-//! while one write has lasted for `osPageCacheBusyTimeOutMills` is refused at once (stages.rs, handle.rs).
+//! Their producers may have timed out and sent elsewhere. Java rejects any send that has waited for
+//! `waitTimeMillsInSendQueue`, whatever the cause. Here only time spent in write stalls counts, so that a busy CPU
+//! alone rejects nothing. A send that arrives when the current write has already lasted `osPageCacheBusyTimeOutMills`
+//! is rejected at once (`metrics/stages.rs`, `runtime/handle.rs`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,18 +14,18 @@ use crate::protocol::command::Command;
 use crate::protocol::requests::{Port, Requirement};
 use crate::remoting::Request;
 
-/// Writes that are remembered.
+/// The maximum number of stalls remembered.
 const WRITES_MAX: usize = 64;
 
-/// A write that takes less than this part of the limit is ordinary work.
+/// A write counts as a stall if it takes at least the send wait limit divided by this.
 const STALL_THRESHOLD_DIVISOR: u32 = 10;
 
-/// The latest writes during which the log stood still: from when to when.
+/// The start and end times of recent stalled writes.
 #[derive(Debug, Default)]
 pub(super) struct WriteStalls(VecDeque<(Duration, Duration)>);
 
 impl WriteStalls {
-    /// A write has ended.
+    /// Records a finished write if it was slow enough to count as a stall.
     pub(super) fn record_write(&mut self, started_at: Duration, elapsed: Duration, limit: Duration) {
         if elapsed * STALL_THRESHOLD_DIVISOR < limit {
             return;
@@ -35,23 +36,23 @@ impl WriteStalls {
         self.0.push_back((started_at, started_at + elapsed));
     }
 
-    /// For how long the log has stood still since then.
+    /// Returns the total time spent in stalls since `received_at`.
     pub(super) fn stalled_since(&mut self, received_at: Duration) -> Duration {
         if self.0.back().is_none_or(|(_, ended)| *ended <= received_at) {
-            // Requests come in their order: nobody who follows has waited longer.
+            // Requests are handled in arrival order, so these stalls cannot affect any later request.
             self.0.clear();
         }
         self.0.iter().map(|(started_at, ended)| ended.saturating_sub(received_at.max(*started_at))).sum()
     }
 }
 
-/// What Java handles in its pool for sends.
+/// Returns whether the Java broker handles this request code in its send thread pool.
 pub(in crate::broker) fn is_send(code: i32) -> bool {
     Port::Broker.policy(code).is_some_and(|terms| matches!(terms.needs, Requirement::Write | Requirement::GiveBack))
 }
 
 impl ActorHost {
-    /// The answer to a send that comes too late; none to any other request.
+    /// Returns the rejection for a send that has waited too long, or `None` for any other request.
     pub(super) fn fast_failure_response(&mut self, request: &Request, send_wait: Duration) -> Option<Command> {
         if self.write_stalls.0.is_empty() || !is_send(request.command.code) {
             return None;
@@ -62,7 +63,8 @@ impl ActorHost {
         }
         let waiting = self.resources.mailbox.len();
         let reason = format!(
-            "[TIMEOUT_CLEAN_QUEUE]broker busy, start flow control for a while, period in queue: {}ms, size of queue: {waiting}",
+            "[TIMEOUT_CLEAN_QUEUE]broker busy, start flow control for a while, period in queue: {}ms, size of \
+             queue: {waiting}",
             waited.as_millis()
         );
         Some(Error::FastFailure { reason }.to_response())
@@ -87,7 +89,7 @@ mod tests {
         check(300, 70);
         check(360, 20);
         check(420, 0);
-        // All who were there before have had their turn.
+        // The previous call cleared the stalls, since all earlier requests had been handled.
         check(0, 0);
     }
 }

@@ -1,4 +1,5 @@
-//! What the machine cannot do by itself: answers, reads, news for others, files.
+//! The actor's implementation of `Host`, which performs the machine's I/O: responses, reads, notifications and file
+//! writes.
 
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ impl Host for ActorHost {
         match self.slots.remove(&to) {
             Some(slot) if self.low_load.is_active() => self.respond(slot, response.build()),
             Some(slot) => slot.respond_lazily(response),
-            None => debug_assert!(false, "a request is answered once"),
+            None => debug_assert!(false, "a request gets exactly one response"),
         }
     }
 
@@ -112,7 +113,7 @@ impl Host for ActorHost {
             | Action::AdoptQueueEnds { .. }
             | Action::ClearQueueEnds
             | Action::Reconfigure { .. }
-            | Action::Fail { .. } => unreachable!("the machine does it by itself"),
+            | Action::Fail { .. } => unreachable!("the machine carries out this action itself"),
         }
     }
 }
@@ -120,7 +121,7 @@ impl Host for ActorHost {
 impl ActorHost {
     fn reply(&mut self, to: RequestId, response: Command) {
         let slot = self.slots.remove(&to);
-        debug_assert!(slot.is_some(), "a request is answered once");
+        debug_assert!(slot.is_some(), "a request gets exactly one response");
         let Some(slot) = slot else { return };
         self.respond(slot, response);
         self.backpressure.on_response_sent(to);

@@ -1,6 +1,6 @@
-//! Work for the I/O pool: the store's jobs and the broker's files.
+//! Jobs for the I/O pool: store jobs and writes of the broker's files.
 //!
-//! Every job reports, whatever becomes of it: its result, or that it was lost because it panicked.
+//! Every job reports back to the actor, either with its result or, if it panicked, as lost.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -39,13 +39,13 @@ impl ActorHost {
         self.replace_file(path, content.into_bytes(), Some(backup), |result| Event::EpochsSaved { result });
     }
 
-    /// Writes which slaves this master has.
+    /// Writes the list of this master's slaves.
     pub(super) fn save_slaves(&mut self, content: String) {
         let path = self.resources.slaves_file.clone();
         self.replace_file(path, content.into_bytes(), None, |result| Event::SlavesSaved { result });
     }
 
-    /// Replaces a file; the one before stays under the name `backup`.
+    /// Replaces a file atomically, keeping the previous version at `backup` if one is given.
     pub(super) fn replace_file(
         &mut self,
         path: PathBuf,
@@ -81,7 +81,7 @@ impl ActorHost {
         }));
     }
 
-    /// Hands jobs to the pool; what it does not take waits for the next round.
+    /// Submits queued jobs to the pool. Jobs that the pool rejects stay queued for the next turn.
     pub(super) fn submit_jobs(&mut self) {
         while let Some(job) = self.jobs.pop_front() {
             if let Err(refused) = self.resources.io_share.submit(job) {
@@ -92,7 +92,7 @@ impl ActorHost {
         }
     }
 
-    /// A job of the store as the pool runs it. Syncs of the log go together with those of other brokers.
+    /// Wraps a store job for the pool. Commit log fsyncs are grouped with those of other brokers on the same device.
     pub(super) fn pool_job(&self, job: crate::store::Job) -> Job {
         let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
         if job.device().is_none() {
@@ -124,7 +124,7 @@ impl CompletionGuard {
 
     fn send(&mut self, inbound: Inbound) {
         if let Some(results) = self.results.take() {
-            // The actor waits for its jobs before it ends, so somebody is there.
+            // The actor waits for its jobs before it ends, so the receiver still exists.
             let _ended = results.blocking_send(inbound);
         }
     }

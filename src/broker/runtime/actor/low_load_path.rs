@@ -1,12 +1,13 @@
-//! What the actor does by itself while there is little to do.
+//! The low-load path, on which the actor does work itself instead of waking other tasks.
 //!
 //! ```text
-//! busy    answers -> their connections' tasks, many in one write    pull -> a task that reads    another thread serves the sockets
-//! quiet   answers -> written by the actor when the turn is over     pull -> read in the turn     no other thread is woken
+//! high load  responses: batched by the connections' tasks    pulls: read by a task      another thread serves the sockets
+//! low load   responses: written by the actor after the turn  pulls: read in the turn    no other thread is woken
 //! ```
 //!
-//! A turn that wakes two tasks wakes a second thread of the runtime too, and that costs more than all they have to do. With one message a turn, its
-//! answer and the pull that waits for it are two. With many, other threads are to help, and each write is to carry many answers.
+//! A turn that wakes two tasks also wakes a second runtime thread, which costs more than the tasks' work. A single
+//! message already wakes two: one for its response and one for the pull waiting for it. Under high load, other threads
+//! should help, and each socket write should carry many responses.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,32 +20,33 @@ use crate::broker::runtime::readers::InlineRead;
 use crate::protocol::command::Command;
 use crate::remoting::{ReplySlot, UnsentResponse};
 
-/// A turn with more requests is busy.
+/// The maximum number of requests in a low-load turn when many connections are active.
 const REQUESTS_MAX: usize = 2;
-/// The same while they come from a few connections: as few writes carry all answers.
+/// The maximum number of requests in a low-load turn when few connections are active. It is higher because a few socket
+/// writes carry all responses.
 const FEW_CONNECTIONS_REQUESTS_MAX: usize = 32;
-/// And so is one that gives so many answers more than it has requests.
+/// A turn leaves the low-load path when its responses outnumber its requests by more than this.
 const EXTRA_RESPONSES_MAX: usize = 3;
 
-/// While a write of the log takes longer, other brokers miss this thread.
+/// A commit log write that blocks the thread this long delays other brokers.
 const SLOW_WRITE: Duration = Duration::from_millis(10);
-/// For so long after one another thread is there for them during each write.
+/// For this long after a slow write, each write lets another thread take over the runtime's tasks.
 const SLOW_WRITE_COOLDOWN: Duration = Duration::from_secs(10);
 
-/// What a quiet turn has brought.
+/// The state of the low-load path, with the responses and events buffered in the current turn.
 #[derive(Default)]
 pub(super) struct LowLoadPath {
     is_active: bool,
-    /// The disk was slow a moment ago, and may be so again.
+    /// The end of the cooldown that follows a slow write.
     cooldown_until: Duration,
     responses: Vec<UnsentResponse>,
     responses_max: usize,
-    /// What has come of reads: the machine hears of it in the same turn.
+    /// Results of inline reads, which the machine handles in the same turn.
     events: VecDeque<Event>,
 }
 
 impl LowLoadPath {
-    /// A turn begins.
+    /// Decides whether the new turn uses the low-load path.
     pub(super) fn begin_turn(&mut self, requests: usize, has_many_connections: bool) {
         self.is_active = requests <= if has_many_connections { REQUESTS_MAX } else { FEW_CONNECTIONS_REQUESTS_MAX };
         self.responses_max = requests.max(1) + EXTRA_RESPONSES_MAX;
@@ -59,20 +61,20 @@ impl LowLoadPath {
         self.is_active && now >= self.cooldown_until
     }
 
-    /// The log was written.
+    /// Starts the cooldown if a commit log write was slow.
     pub(super) fn record_write(&mut self, started_at: Duration, elapsed: Duration) {
         if elapsed >= SLOW_WRITE {
             self.cooldown_until = started_at + elapsed + SLOW_WRITE_COOLDOWN;
         }
     }
 
-    /// The turn is over.
+    /// Writes the buffered responses and leaves the low-load path.
     pub(super) fn end_turn(&mut self) {
         self.is_active = false;
         self.responses.drain(..).for_each(UnsentResponse::send);
     }
 
-    /// What the machine is to hear before the turn is over.
+    /// Takes the next event that the machine must handle in this turn.
     pub(super) fn events(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
@@ -80,7 +82,7 @@ impl LowLoadPath {
     fn buffer_response(&mut self, unsent: UnsentResponse) {
         self.responses.push(unsent);
         if self.responses.len() > self.responses_max {
-            // Their connections' tasks write them, at once.
+            // Dropping the buffered responses makes their connections' tasks write them immediately.
             self.is_active = false;
             self.responses.clear();
         }

@@ -73,23 +73,23 @@ pub(super) use fast_failure::is_send;
 use low_load_path::LowLoadPath;
 use time_slice::{TURN_BYTES, TURN_REQUESTS, TimeSlice};
 
-/// Results taken at a time.
+/// The maximum number of results received for one turn.
 const RESULTS_MAX: usize = 512;
 
-/// The wall clock may jump, so the actor looks at it at least this often.
+/// The longest that the actor sleeps, so that it notices jumps of the wall clock.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-/// The calendar is asked for the day this often.
+/// The interval at which the cached local day is refreshed.
 const DAY_REFRESH_MILLIS: i64 = 1_000;
 
-/// What readers, the I/O pool and clients report back.
+/// A result sent to the actor by a reader, an I/O job or another task.
 pub(crate) enum Inbound {
-    /// Something for the core.
+    /// An event for the core.
     Event(Event),
     /// A scan has read messages for responses, and their connections are charged for them.
     Charged { event: Event, charges: Vec<OutboundCharge> },
-    /// Such a scan has read nothing, because these connections have no room.
+    /// A scan was postponed because these connections have no outbound capacity.
     Postponed { event: Event, congested: Vec<Connection> },
-    /// One of them has room again, or has closed.
+    /// A congested connection has outbound capacity again, or has closed.
     CongestionCleared { connection: ConnectionId, permit: Option<ReadPermit> },
     /// A pull that found nothing; its reply slot comes back with it.
     PullEmpty { pull: Box<Pull>, read: ReadResult, slot: ReplySlot },
@@ -97,64 +97,64 @@ pub(crate) enum Inbound {
     Job(JobDone),
     /// A job was lost, because it panicked.
     JobLost,
-    /// A slave wants to know when the topics and groups that it has fetched are on disk.
+    /// The slave sync task asks to be notified when the topics and groups it fetched are on disk.
     AwaitMetadataSaved(oneshot::Sender<()>),
 }
 
-/// Everything that an actor starts with, beside its machine.
+/// The channels, paths and services that an actor needs besides its machine.
 pub(crate) struct ActorResources {
     pub(crate) env: Env,
     pub(crate) owner: Arc<str>,
     pub(super) config_dir: PathBuf,
     pub(crate) mailbox: Receiver<MailboxRequest>,
     pub(crate) control: Receiver<Control>,
-    /// Connections have ended of which `control` had no room to say so.
+    /// Set when a connection's close notification was dropped because `control` was full.
     pub(crate) missed_closes: Arc<AtomicBool>,
     pub(super) inbound: Receiver<Inbound>,
-    /// From the links to other members of the group.
+    /// Events from the replication links.
     pub(crate) incoming: Receiver<LinkEvent>,
-    /// What those links know of the log.
+    /// Publishes the state of the commit log to the replication links.
     pub(crate) log: watch::Sender<LogState>,
     pub(crate) epoch_file: PathBuf,
     pub(super) slaves_file: PathBuf,
     pub(crate) results: Sender<Inbound>,
     pub(super) registration: watch::Sender<RegistrationInfo>,
-    /// Whether its log follows another one now.
+    /// Publishes whether this broker is currently replicating from another.
     pub(crate) is_following: watch::Sender<bool>,
-    /// Whether it acts for its master, or still delivers what it has begun then.
+    /// Publishes whether this slave is the acting master, or is still finishing deliveries that it began in that role.
     pub(crate) is_acting_master: watch::Sender<bool>,
-    /// Whether the broker takes part in its group.
+    /// Publishes whether the broker is online or pre-online.
     pub(crate) presence: watch::Sender<Presence>,
-    /// Who is there, as the NameServers say.
+    /// The members of the broker group according to the NameServers.
     pub(crate) members: watch::Receiver<Option<Members>>,
-    /// Where a slave's master is.
+    /// The addresses of this slave's master.
     pub(crate) upstream: Arc<watch::Sender<Upstream>>,
-    /// Calls other brokers.
+    /// The client for requests to other brokers.
     pub(crate) client: Client,
-    /// Brings messages to other masters.
+    /// The queue of messages to forward to other masters.
     pub(crate) escapes: Sender<EscapeRequest>,
     pub(super) name_servers: super::startup::NameServers,
-    /// What other members of a DLedger group say.
+    /// Incoming Raft events from other members of the DLedger group.
     pub(super) raft_events: Receiver<crate::raft::Event>,
-    /// What is said to them.
+    /// Outgoing Raft messages.
     pub(crate) envelopes: Sender<Envelope>,
-    /// Those that live in this process.
+    /// Links to the DLedger members that run in this process.
     pub(super) local_links: watch::Receiver<LocalLinks>,
-    /// Whom the log of a member follows.
+    /// Publishes the elected leader to replicate from.
     pub(crate) leader: watch::Sender<LeaderEndpoint>,
     pub(crate) raft_status: watch::Sender<Option<RaftStatus>>,
     pub(super) replica_status: watch::Sender<Option<ReplicaStatus>>,
-    /// How far a copy is.
+    /// Publishes how far this replica has caught up.
     pub(crate) replication_status: watch::Sender<Option<CatchUpStatus>>,
     pub(super) raft_state_file: PathBuf,
     pub(crate) readers: Readers,
     pub(crate) io_share: PoolShare,
-    /// Where the log is.
+    /// The device that holds the commit log.
     pub(crate) device: Arc<Device>,
     pub(crate) stages: Arc<StageMetrics>,
 }
 
-/// A broker's machine and what carries it.
+/// The task that owns a broker's machine and performs its I/O.
 pub(crate) struct Actor {
     machine: Machine,
     inputs: Inputs,
@@ -162,7 +162,7 @@ pub(crate) struct Actor {
     host: ActorHost,
 }
 
-/// What a machine does not have: the runtime, clients, other brokers, files.
+/// The I/O side of the actor: the runtime, client connections, other brokers and files.
 struct ActorHost {
     resources: ActorResources,
     slots: HashMap<RequestId, ReplySlot>,
@@ -177,20 +177,20 @@ struct ActorHost {
     jobs: VecDeque<Job>,
     /// Jobs and file writes under way.
     jobs_in_flight: usize,
-    /// What links know of the log.
+    /// The log state last published to the replication links.
     published: LogState,
-    /// What the container knows of this copy.
+    /// The catch-up status last published to the container.
     replication_status: Option<CatchUpStatus>,
     followed: FollowedLeader,
-    /// Who waits for a master to hand over.
+    /// Notified when this master has finished handing over.
     handover_waiter: Option<oneshot::Sender<()>>,
-    /// Who waits for topics and groups to be on disk.
+    /// Notified when topics and groups are on disk.
     metadata_save_waiter: Option<oneshot::Sender<()>>,
     day: i64,
     day_refreshed_at: Option<Moment>,
 }
 
-/// What has come since the last turn.
+/// The inputs received since the last turn.
 #[derive(Default)]
 struct InputBuffers {
     requests: Vec<MailboxRequest>,
@@ -231,9 +231,9 @@ impl Actor {
         let mut buffers = InputBuffers::default();
         self.on_members_updated();
         self.turn();
-        // Kept over many turns, because setting a timer costs more than a wake-up too many.
+        // The timer is reused across turns, because resetting it costs more than a spurious wake-up.
         let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
-        // So is a place among those who wait for a value to change.
+        // These futures are reused too, to avoid registering with the watch channels in every turn.
         let mut members = std::pin::pin!(changed(self.host.resources.members.clone()));
         let mut links = std::pin::pin!(changed(self.host.resources.local_links.clone()));
         let (mut alarm_deadline, mut stop_waiter) = (None, None);
@@ -289,7 +289,8 @@ impl Actor {
         }
     }
 
-    /// Takes what else is waiting; all of it is one turn, unless it is more than [`TURN_BYTES`].
+    /// Receives the other waiting inputs and handles them in one turn, or in several if the requests exceed
+    /// [`TURN_BYTES`].
     fn drain(&mut self, buffers: &mut InputBuffers) {
         let InputBuffers { requests, results, incoming, raft_events } = buffers;
         let resources = &mut self.host.resources;
@@ -339,7 +340,7 @@ impl Actor {
         }
     }
 
-    /// A turn of the machine, and what others are told of it.
+    /// Runs one turn of the machine, submits its jobs and publishes the resulting status.
     fn turn(&mut self) {
         let now = self.host.now();
         let day = self.host.day(now);
@@ -358,7 +359,7 @@ impl Actor {
 
     fn handle_control(&mut self, control: Control) {
         match control {
-            Control::Stop(_) => unreachable!("a stop ends the loop"),
+            Control::Stop(_) => unreachable!("the run loop handles Control::Stop"),
             Control::HandOver(done) => {
                 self.machine.core.hand_over(self.host.now());
                 self.host.handover_waiter = Some(done);
@@ -374,14 +375,14 @@ impl Actor {
         }
     }
 
-    /// The NameServers have said who is in the group.
+    /// Passes the latest group members reported by the NameServers to the core.
     fn on_members_updated(&mut self) {
         let Some(members) = self.host.resources.members.borrow_and_update().clone() else { return };
         self.inputs.push(Input::Event(Event::MembersUpdated(members)));
     }
 }
 
-/// Gives the receiver back when its value has changed.
+/// Waits until the watched value changes, then returns the receiver.
 async fn changed<T>(mut value: watch::Receiver<T>) -> watch::Receiver<T> {
     match value.changed().await {
         Ok(()) => value,
@@ -389,7 +390,7 @@ async fn changed<T>(mut value: watch::Receiver<T>) -> watch::Receiver<T> {
     }
 }
 
-/// Takes more while there is some, up to a limit.
+/// Appends items from `next` until it returns `None` or the list has `limit` items.
 fn fill<T>(list: &mut Vec<T>, limit: usize, mut next: impl FnMut() -> Option<T>) {
     while list.len() < limit
         && let Some(item) = next()
@@ -429,12 +430,12 @@ impl ActorHost {
         }
     }
 
-    /// Whether waiting a moment makes a batch larger.
+    /// Returns whether yielding to other tasks first is likely to make the batch larger.
     fn should_yield_to_batch(&self) -> bool {
         self.recent_connections.has_many() && self.resources.env.tasks.has_waiting_tasks()
     }
 
-    /// What the machine is to hear of a result.
+    /// Does the actor's bookkeeping for a result and converts it into a machine input, if it has one.
     fn to_input(&mut self, inbound: Inbound) -> Option<Input> {
         match inbound {
             Inbound::Event(event) => {
@@ -453,7 +454,7 @@ impl ActorHost {
                 self.backpressure.on_congestion_cleared(connection, permit);
                 Some(Input::Event(Event::CongestionCleared(connection)))
             }
-            // Nobody waits for a message any more.
+            // The connection has closed, so the pull is not suspended.
             Inbound::PullEmpty { pull, slot, .. } if !self.connections.contains_key(&pull.connection) => {
                 slot.respond(ok());
                 None

@@ -1,4 +1,4 @@
-//! What links and the container are told of this broker's log.
+//! Publishing of the broker's replication state to its links and to the container.
 
 use tokio::sync::watch;
 
@@ -7,11 +7,12 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::machine::Machine;
 use crate::broker::ha::upstream::Upstream;
 
-/// Frames and reports taken out of the mailbox at a time.
+/// The maximum number of replication link events received for one turn.
 pub(super) const INCOMING_MAX: usize = 64;
 
 impl ActorHost {
-    /// Another place to follow: the slave's tasks see it at once. The container adds the local link when it is a broker of this process.
+    /// Publishes a new upstream address to the slave's tasks. The container adds the local link if that broker runs in
+    /// this process.
     pub(super) fn follow_leader(&self, upstream: Upstream) {
         self.resources.upstream.send_if_modified(|current| {
             let is_unchanged = current.address == upstream.address && current.ha_address == upstream.ha_address;
@@ -22,7 +23,7 @@ impl ActorHost {
         });
     }
 
-    /// Tells the container how far this copy is; nobody waits for that.
+    /// Publishes this replica's catch-up status to the container if it has changed.
     pub(super) fn publish_replication_status(&mut self, core: &mut Core) {
         let replication_status = core.ha.catch_up_status(&core.turn);
         if replication_status != self.replication_status {
@@ -31,7 +32,7 @@ impl ActorHost {
         }
     }
 
-    /// Tells links how far the log is, when that has changed, and the container whether there is one to its leader.
+    /// Publishes changes of the log state to the replication links, and of the following and acting-master flags.
     pub(super) fn publish_log_state(&mut self, machine: &Machine) {
         let publish_flag =
             |to: &watch::Sender<bool>, value| to.send_if_modified(|current| std::mem::replace(current, value) != value);

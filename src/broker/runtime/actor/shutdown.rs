@@ -1,4 +1,4 @@
-//! How an actor ends: by an ordered stop, or because its store has failed.
+//! Termination of the actor, by graceful shutdown or after a fatal failure.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::broker::runtime::handle::{Exit, MailboxRequest};
 use crate::env::{Disk, PoolShare};
 
 impl Actor {
-    /// The ordered stop.
+    /// Shuts down gracefully: handles the remaining requests, waits for running jobs and saves all state.
     pub(super) async fn stop(&mut self) -> Exit {
         let mut buffers = InputBuffers::default();
         self.host.resources.mailbox.close();
@@ -38,7 +38,7 @@ impl Actor {
         self.finish().await
     }
 
-    /// Writes what is left: the tables, then the store to its last byte. What cannot be written keeps nothing else from it.
+    /// Writes the metadata files and then flushes the whole store. One failed write does not prevent the others.
     async fn finish(&mut self) -> Exit {
         let now = self.host.now();
         let files = self.machine.core.files_for_shutdown();
@@ -56,7 +56,7 @@ impl Actor {
                 None
             }
         };
-        // A write that failed before leaves nothing to be done for the log, which is no success.
+        // After an earlier write failure the final job does nothing, which must not be reported as success.
         errors.extend(self.machine.store.poisoned().map(str::to_owned));
         let now = self.host.now();
         for event in done.map(|done| self.machine.store.complete(done, now.wall)).unwrap_or_default() {
@@ -77,7 +77,7 @@ impl Actor {
         }
     }
 
-    /// Answers whoever waits and ends; the supervisor starts the broker anew.
+    /// Rejects queued requests, waits for running jobs and ends the actor. The supervisor restarts the broker.
     pub(super) async fn fail(&mut self, reason: String) -> Exit {
         tracing::error!(broker = %self.host.resources.owner, reason, "broker failed");
         self.host.resources.mailbox.close();
@@ -85,7 +85,7 @@ impl Actor {
             let reason = format!("the broker has failed: {reason}");
             request.reply.respond(Error::Busy { reason }.to_response());
         }
-        // Jobs under way still hold the store's files; the next start must not meet them.
+        // Running jobs still hold the store's files, so they must finish before the broker restarts.
         while self.host.jobs_in_flight > 0 {
             match self.host.resources.inbound.recv().await {
                 Some(Inbound::Job(_) | Inbound::JobLost) => self.host.jobs_in_flight -= 1,
@@ -98,7 +98,7 @@ impl Actor {
     }
 }
 
-/// Each file is a job of its own, so that a disk that is slow can be told from one that hangs.
+/// Saves one metadata file. Each file is a separate job, so that a slow disk can be distinguished from a hung one.
 async fn save_file(
     share: &PoolShare,
     disk: Arc<dyn Disk>,

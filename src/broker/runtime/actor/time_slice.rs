@@ -1,15 +1,18 @@
-//! How long a broker's own task keeps a thread of the shared runtime.
+//! The time slice that limits how long a broker's actor occupies a thread of the shared runtime.
 //!
-//! The runtime interrupts nobody. So a broker that has taken a certain number of requests goes to the end of the queue, and who asks little
-//! waits for no more than one such turn of each neighbour. How much time the tasks of a broker have in all is shared out in `env/tasks`.
+//! The runtime does not preempt tasks, so the actor yields after a fixed number of requests. A lightly loaded broker
+//! then waits for at most one slice of each other broker. The total CPU time of a broker's tasks is apportioned in
+//! `env/tasks`.
 
-/// Requests of one turn: half a millisecond at 4 us each, and still worth one write to the log. With 512, turns of 7 ms were seen.
+/// The maximum number of requests in one turn: half a millisecond at 4 us each, and still enough to amortize a commit
+/// log write. A limit of 512 produced turns of 7 ms.
 pub(super) const TURN_REQUESTS: usize = 128;
 
-/// Bytes of requests that are written together: their records are still in the processor's cache when the kernel copies them.
+/// The request bytes after which a turn is run, so that its records are still in the CPU cache when the kernel copies
+/// them.
 pub(super) const TURN_BYTES: usize = 256 << 10;
 
-/// The turn of one broker.
+/// Counts the requests that the actor has handled since it last yielded.
 #[derive(Debug, Default)]
 pub(super) struct TimeSlice {
     requests: usize,
@@ -20,12 +23,12 @@ impl TimeSlice {
         self.requests += requests;
     }
 
-    /// Whether others are to run before the next batch.
+    /// Returns whether the actor must yield before the next batch.
     pub(super) fn is_exhausted(&self) -> bool {
         self.requests >= TURN_REQUESTS
     }
 
-    /// Others have run.
+    /// Starts a new slice after the actor has yielded.
     pub(super) fn reset(&mut self) {
         self.requests = 0;
     }

@@ -16,10 +16,11 @@ const TIMERS_MAX: usize = 4_096;
 /// One search ends after this many bytes.
 const BYTES_MAX: usize = 64 << 20;
 
-/// Log positions that have a copy on disk, searched for the messages of a delay level from position `first` on.
+/// Returns the commit log offsets of a delay level's messages that already have a flushed timer copy. The search covers
+/// messages from offset `first` on.
 ///
 /// # Errors
-/// [`ReadError`].
+/// Returns a [`ReadError`] if the store cannot be read.
 pub fn find_copied_originals(
     view: &View,
     level: usize,
@@ -41,7 +42,8 @@ pub fn find_copied_originals(
         if original.0 < 0 || timer_level != Some(level) {
             continue;
         }
-        // A level is copied in order, so older timers replace earlier messages. Copies of timers are not in that order.
+        // A level is copied in order, so all older timers replace even earlier messages and the search can stop. Copies
+        // of timers do not follow that order.
         if original < first && !is_timer(view, original, read_mode)? {
             break;
         }

@@ -1,4 +1,4 @@
-//! Delayed messages that come due go to their real topic (Java: `ScheduleMessageService`).
+//! Delivery of due delayed messages to their real topic (Java: `ScheduleMessageService`).
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ use crate::broker::transactions::Transactions;
 const RETRY_MILLIS: i64 = 1_000;
 
 impl Core {
-    /// Units of a level were read: those that are due are appended, the first that is not says when to look again.
+    /// Handles the entries read from a delay level. Due messages are delivered, and the first one that is not due sets
+    /// the time of the next read.
     pub(crate) fn on_delay_level_read(
         &mut self,
         level: usize,
@@ -43,7 +44,7 @@ impl Core {
         let units = match units {
             Ok(units) => units,
             Err(reason) => {
-                tracing::warn!(broker = %self.turn.identity, level, reason, "delay level not read, will be tried again");
+                tracing::warn!(broker = %self.turn.identity, level, reason, "cannot read a delay level; the read will be retried");
                 self.schedule.delays.on_read_done(level, from, &[], Some(self.turn.time.plus(RETRY_MILLIS)));
                 return;
             }
@@ -70,7 +71,8 @@ impl Core {
                 wait = Some(due);
                 break;
             }
-            // Retention has asked for its file since the read. The next read looks for an earlier copy.
+            // Retention selected the message's file after this read began. Read again, to check whether the message was
+            // already copied forward.
             if matches!(timer, Some(Ok(_))) && unit.is_copied_forward.is_none() {
                 wait = Some(self.turn.time);
                 break;
@@ -87,7 +89,8 @@ impl Core {
             if matches!(due, Some(Err(UndeliveredReason::Cancelled))) {
                 continue;
             }
-            // A message that retention has deleted, or that is no message, cannot be delivered and must not stop the level.
+            // A message that retention has deleted or that cannot be parsed is undeliverable, and must not block the
+            // level.
             let Some(Ok(message)) = due else {
                 tracing::warn!(broker = %self.turn.identity, level, offset = %unit.offset, "delayed message is gone");
                 if let Some(member) = self.ha.log.member.as_mut().filter(|_| unit.is_corrupt) {
@@ -110,13 +113,15 @@ impl Core {
 }
 
 impl Leadership {
-    /// Whether what is not here may be at the master for which a slave acts, or at the member that is to lead instead of this one.
+    /// Returns whether another broker may have messages that this one lacks: the master of an acting slave, or the
+    /// DLedger member that is to take over as leader.
     pub(crate) fn others_may_have_more(&self, turn: &Turn) -> bool {
         turn.is_slave() || self.dledger_member().is_some_and(Member::peers_may_have_missing_messages)
     }
 }
 
-/// Whether a message is a retry that a reset or a deletion has discarded while it waited in a delay level or a timer.
+/// Returns whether a message is a retry that an offset reset or a deletion discarded while it waited in a delay level
+/// or timer.
 fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<'_>) -> bool {
     topic_name::is_retry(target)
         && catalogue
@@ -125,15 +130,15 @@ fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<
             .is_some_and(|(topic, config)| !RetryFilter::for_pull_group(topic, &config.attributes).accepts(message))
 }
 
-/// A message is not here any more.
+/// Records that a message is missing locally, if another broker may still have it.
 fn record_missing(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn, level: usize, offset: QueueOffset) {
     if leadership.others_may_have_more(turn) {
         schedule.delays.mark_missing(level, offset);
     }
 }
 
-/// The timer that replaces a message whose file retention wants before it can be delivered. A copy in the level's own
-/// queue would start its delay again.
+/// Builds the timer that replaces a delayed message if retention is about to delete its file before it can be
+/// delivered. A copy in the level's own queue would restart the delay.
 fn to_replacement_timer(
     catalogue: &Catalogue,
     turn: &Turn,
@@ -160,7 +165,7 @@ fn to_replacement_timer(
     Some(timer)
 }
 
-/// A master stores the message; a slave that acts for it has another master do that.
+/// Returns the action that delivers a message: a master appends it, and an acting slave forwards it to another master.
 fn deliver(catalogue: &Catalogue, turn: &Turn, level: usize, offset: QueueOffset, mut message: NewMessage) -> Action {
     property_limit::shrink_to_limit(&mut message);
     if turn.is_slave() {
@@ -171,13 +176,13 @@ fn deliver(catalogue: &Catalogue, turn: &Turn, level: usize, offset: QueueOffset
     Action::Append { messages: Append { messages: smallvec::smallvec![message] }, then }
 }
 
-/// Has another master store a message.
+/// Returns the action that forwards a message to another master for storage, which RocketMQ calls an escape.
 pub(crate) fn escape(catalogue: &Catalogue, message: NewMessage, then: AfterEscape) -> Action {
     let queues = catalogue.topics.get(&message.topic).map_or(1, |(_, config)| config.write_queue_nums);
     Action::Escape { message: Box::new(message), queues, then }
 }
 
-/// Another master has stored the message, or none has.
+/// Handles the result of forwarding a message to another master.
 pub(crate) fn on_escaped(
     transactions: &mut Transactions,
     schedule: &mut Schedule,
@@ -193,17 +198,18 @@ pub(crate) fn on_escaped(
         }
         (AfterEscape::Timer(message), result) => {
             if let Err(error) = &result {
-                tracing::warn!(broker = %turn.identity, topic = %message.topic, error, "timer not delivered yet, and later ones wait for it");
+                tracing::warn!(broker = %turn.identity, topic = %message.topic, error, "cannot deliver a timer message through another master; it will be retried, and later timers \
+                     wait for it");
             }
             schedule.timers.on_escaped(turn.time.steady, *message, result.is_ok());
         }
         (AfterEscape::Delayed { level, offset }, Ok(())) => {
-            // Its bytes are counted where it is stored.
+            // The broker that stores the message counts its bytes.
             stats.record_delivery(turn.time.steady, &schedule.topic, &schedule.group, 1, 0);
             schedule.delays.on_escaped(turn.time, level, offset);
         }
         (AfterEscape::Delayed { level, offset }, Err(error)) => {
-            tracing::warn!(broker = %turn.identity, level, %offset, error, "delayed message not delivered yet");
+            tracing::warn!(broker = %turn.identity, level, %offset, error, "cannot deliver a delayed message through another master; it will be retried");
             schedule.delays.on_delivery_failed(turn.time, level, offset);
         }
         (AfterEscape::SendBack { to, group, topic, is_dead_letter: dead }, Ok(())) => {
@@ -220,8 +226,8 @@ pub(crate) fn on_escaped(
     }
 }
 
-/// Counts a delivery as Java does: taken out of the schedule topic by a group of the system, and put into its real topic,
-/// retry topics included (`ScheduleMessageService.PutResultProcess.onSuccess`).
+/// Counts a delivery as Java does: as consumed from the schedule topic by a system group, and as put into its real
+/// topic, including retry topics (`ScheduleMessageService.PutResultProcess.onSuccess`).
 pub(crate) fn count_delivery(
     catalogue: &Catalogue,
     schedule: &Schedule,
@@ -230,29 +236,30 @@ pub(crate) fn count_delivery(
     topic: &Arc<str>,
     appended: &Appended,
 ) {
-    // It is counted when the timer that replaces it is delivered.
+    // A message that was replaced by a timer is counted when that timer is delivered.
     if **topic == *topic_name::WHEEL_TIMER {
         return;
     }
-    // The interned name: a name of its own for every message would keep as many alive.
+    // Use the interned topic name, so that the stats do not keep a separate string alive for every message.
     let topic = catalogue.topics.get(topic).map_or(topic, |(name, _)| name).clone();
     stats.record_append(turn.time.steady, &topic, Some(MessageKind::Delay), appended);
     let (messages, bytes) = (appended.physical.len() as u64, appended.bytes());
     stats.record_delivery(turn.time.steady, &schedule.topic, &schedule.group, messages, bytes);
 }
 
-/// Why a waiting message is not delivered.
+/// The reason why a delayed or timer message is not delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UndeliveredReason {
     /// The deletion of its topic is not confirmed yet.
     TopicDeletionPending,
     /// Its topic was deleted after it was sent, or it is a retry that was discarded.
     Cancelled,
-    /// It is damaged, or names no destination.
+    /// The record is corrupt or has no destination topic or queue.
     Unreadable,
 }
 
-/// The message as it is delivered. Its properties stay as they are, as in Java: DELAY, REAL_TOPIC and REAL_QID too.
+/// Builds the message to deliver from a stored record. As in Java, all properties are kept, including DELAY, REAL_TOPIC
+/// and REAL_QID.
 pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) -> Result<NewMessage, UndeliveredReason> {
     let message = RecordView::parse(record, BodyCrc::Trust).map_err(|_| UndeliveredReason::Unreadable)?;
     let queue = message.property(key::REAL_QUEUE_ID).and_then(|queue| queue.parse().ok()).map(QueueId);
@@ -263,7 +270,8 @@ pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) ->
     if is_discarded_retry(catalogue, topic, &message) {
         return Err(UndeliveredReason::Cancelled);
     }
-    // A store of Java's may have come from a cluster of another name.
+    // The revive topic's name contains the cluster name, and a store written by Java may come from a cluster with
+    // another name.
     let is_revive_topic = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
     Ok(NewMessage {
         topic: if is_revive_topic { topic_name::revive_topic(&turn.identity.cluster).into() } else { topic.into() },
@@ -281,7 +289,7 @@ pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) ->
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "the test damages a file")]
+#[expect(clippy::disallowed_methods, reason = "the test corrupts a file")]
 mod tests {
     use std::fs::File;
     use std::os::unix::fs::FileExt;
@@ -292,7 +300,8 @@ mod tests {
     use crate::quorum::testing::elected_leader;
     use crate::store::ReadMode;
 
-    /// Of two delayed messages the first is damaged. Where the level goes on after a restart, or at the next leader.
+    /// Corrupts the first of two delayed messages. Returns the saved delay offsets, from which a restarted broker or
+    /// the next leader resumes.
     fn saved_offsets_after_corruption(in_group: bool) -> String {
         let mut bench = Bench::new();
         bench.create_topic("t");
@@ -308,7 +317,7 @@ mod tests {
         }
         bench.pass(1_000);
         let view = bench.machine.store.view();
-        assert_eq!(view.queue_range("t", QueueId(0)).max, QueueOffset(1), "only the whole one comes");
+        assert_eq!(view.queue_range("t", QueueId(0)).max, QueueOffset(1), "only the intact message is delivered");
         bench.machine.core.schedule.delays.on_flushed(view.log_range().1);
         String::from_utf8(bench.machine.core.schedule.delays.to_json()).unwrap()
     }
@@ -317,7 +326,7 @@ mod tests {
     fn corrupt_delayed_message_is_left_to_the_next_leader() {
         let table =
             |in_group: bool| saved_offsets_after_corruption(in_group).split_once("offsetTable").unwrap().1.to_owned();
-        // Nobody else has what a broker without a group lacks.
+        // Outside a DLedger group no other broker has the corrupt message, so the offset moves past it.
         assert_eq!([true, false].map(table), ["\":{}}", "\":{\"1\":2}}"]);
     }
 }

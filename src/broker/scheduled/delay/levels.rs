@@ -1,20 +1,23 @@
-//! Delay levels (Java: `ScheduleMessageService`, `delayOffset.json`).
+//! Delivery progress of each delay level (Java: `ScheduleMessageService`, `delayOffset.json`).
 //!
 //! ```text
-//! SCHEDULE_TOPIC_XXXX, queue level-1:  | delivered and flushed | delivered | being delivered | waits for its time |
-//!                                      ^ durable (in the file)             ^ next
+//! SCHEDULE_TOPIC_XXXX, queue level-1:  | delivered and flushed | delivered | being delivered | not due yet |
+//!                                                              ^ durable (in the file)       ^ next
 //! ```
 //!
-//! A message is delivered by appending it to its real topic. The file never holds an offset whose copy is not flushed, nor one behind
-//! a message that is still being delivered: after a crash a message may come twice, never not at all (Java writes the file ahead of the flush).
-//! Other masters, which store the messages of an acting slave, answer in any order.
+//! A message is delivered by appending a copy to its real topic. The offset in the file never passes a message whose
+//! copy is not flushed or that is still being delivered. After a crash, a message may therefore be delivered twice but
+//! is never lost (Java writes the file ahead of the flush). Other masters, which store the messages of an acting slave,
+//! respond in any order.
 //!
-//! When a message is due its master has written down by the wall clock, which may be set meanwhile. So a message comes as soon as one of
-//! two clocks says so: the wall clock, or the steady one, by which it waits as long as it was to wait when it came, and never longer than
-//! its level says. That holds too when it was stored by the clock of another broker, or by this one's before that was set back.
+//! The master records a message's due time by the wall clock, which may be adjusted later. A message is therefore
+//! delivered as soon as it is due by either the wall clock or the steady (monotonic) clock. By the steady clock it
+//! waits for the time that remained when it arrived, and never longer than its level's delay. This also holds if it was
+//! stored using another broker's clock, or before this broker's clock was set back.
 //!
-//! What has expired here may still be at the master for which a slave acts. So the slave calls nothing delivered that lies behind it. Nor does a leader of a
-//! DLedger group whose log is damaged: the member that leads next begins with what this one lacked.
+//! A message that has expired on an acting slave may still exist on its master, so the slave never saves an offset past
+//! a missing message. The same applies to a DLedger leader with a corrupt commit log: the next leader starts with the
+//! messages that this one lacked.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,44 +30,46 @@ use crate::protocol::json;
 
 /// How long a level waits after a delivery failed before it tries again.
 const RETRY_MILLIS: i64 = 1_000;
-/// The wall clock was set when it is off by so much from where the steady one expects it.
+/// The wall clock counts as adjusted when its difference from the steady clock changes by this much.
 const CLOCK_STEP_MILLIS: i64 = 100;
-/// So many settings of the clock are remembered for each level, while messages from before them wait.
+/// The maximum number of clock adjustments that a level remembers for messages that are still waiting.
 const CLOCK_SAMPLES_MAX: usize = 64;
-/// Queues of levels that are configured no more are looked for up to here.
+/// The highest level whose queue is checked for messages, including levels that are no longer configured.
 const LEVELS_MAX: usize = 256;
 
-/// How the clocks stood when messages came.
+/// The relation between the wall clock and the steady clock when a run of messages arrived.
 #[derive(Clone, Copy, Debug)]
 struct ClockSample {
-    /// The first of them.
+    /// The offset of the first message that the sample applies to.
     first_offset: QueueOffset,
-    /// How far the wall clock that has stored them was ahead of the steady one here.
+    /// How far the wall clock that timestamped the messages was ahead of the local steady clock.
     wall_offset_millis: i64,
-    /// When the first came.
+    /// When the first of the messages arrived.
     sampled_at: Moment,
 }
 
 /// One delay level's progress.
 #[derive(Debug, Default)]
 struct Level {
-    /// None of a level that is configured no more: what waits in it still comes at its time.
+    /// The level's delay, or `None` if the level is no longer configured. Its remaining messages are still delivered on
+    /// time.
     delay_millis: Option<i64>,
-    /// The first message that was not handed to the log yet.
+    /// The offset of the first message whose delivery has not started.
     next: QueueOffset,
-    /// One after the newest message of the queue; kept here because it is asked for after every batch.
+    /// The queue's max offset, cached because it is needed after every batch.
     end: QueueOffset,
     /// The first message whose copy may be lost in a crash.
     durable: QueueOffset,
-    /// The first that was not found here, and that another copy may have.
+    /// The first message that is missing locally and that another replica may have.
     first_missing: Option<QueueOffset>,
-    /// Messages from `durable` on that are being delivered, or whose copies wait for a flush below that end; in order of the queue.
+    /// Messages from `durable` on, in queue order, that are being delivered (`None`) or whose copy awaits a flush up to
+    /// the given commit log offset.
     pending_deliveries: VecDeque<(QueueOffset, Option<PhysicalOffset>)>,
     /// When `next` comes due, as far as known.
     due: Now,
-    /// Never empty; the first stands for all messages before it, too.
+    /// Clock samples in offset order; never empty. The first sample also applies to all messages before it.
     clock_samples: VecDeque<ClockSample>,
-    /// A read or deliveries are under way.
+    /// Whether a read of the level's queue is in progress.
     is_reading: bool,
     delivering: usize,
     first_failed: Option<QueueOffset>,
@@ -85,32 +90,33 @@ impl Level {
         !self.is_reading && self.delivering == 0
     }
 
-    /// Nothing is under way, and there are messages.
+    /// Returns whether the level is idle and has undelivered messages.
     fn has_waiting_messages(&self) -> bool {
         self.is_idle() && self.next < self.end
     }
 
-    /// The time that a message was given, by the wall clock that has stored it, on both clocks of now.
+    /// Converts a message's stored wall-clock due time to a due time on both the wall clock and the steady clock.
     fn due_on_both_clocks(&self, offset: QueueOffset, due: Millis) -> Now {
         let to_steady = |sample: &ClockSample| Moment(due.0.saturating_sub(sample.wall_offset_millis));
         let from_sample = self.clock_samples.iter().rfind(|sample| sample.first_offset <= offset).map(to_steady);
-        // One that came before: it has waited since then at least.
+        // A message older than the first sample has been waiting at least since that sample was taken.
         let fallback =
             self.clock_samples.front().map(|first| to_steady(first).min(first.sampled_at.plus(self.max_wait_millis())));
         Now { wall: due, steady: from_sample.or(fallback).unwrap_or_default() }
     }
 
-    /// How long a message waits at most.
+    /// Returns the longest time that a message of this level waits.
     fn max_wait_millis(&self) -> i64 {
         self.delay_millis.unwrap_or(i64::MAX)
     }
 
-    /// A message comes: the wall clock may have been set since the last one, or since it was stored.
+    /// Records a clock sample for an arriving message if the wall clock was adjusted since the previous message or
+    /// since this one was stored.
     fn sample_clocks(&mut self, now: Now, offset: QueueOffset, due: Millis) {
-        // It was stored before now, so its clock was ahead of this one if it says something else.
+        // The message was stored in the past, so a store time in the future means that the storing clock was ahead.
         let stored = Millis(due.0.saturating_sub(self.max_wait_millis()));
         let wall_offset_millis = now.wall.max(stored).0.saturating_sub(now.steady.0);
-        // The queue was cut back.
+        // Drop samples beyond this offset, which exist only if the queue was truncated.
         while self.clock_samples.len() > 1 && self.clock_samples.back().is_some_and(|last| last.first_offset > offset) {
             self.clock_samples.pop_back();
         }
@@ -128,12 +134,12 @@ impl Level {
         }
     }
 
-    /// Everything before `next` is delivered, as far as it was here.
+    /// Advances `durable` to `next`, but not past a missing message.
     fn advance_durable(&mut self, next: QueueOffset) {
         self.durable = self.first_missing.map_or(next, |first_missing| first_missing.min(next));
     }
 
-    /// One delivery has ended; after the last one the level goes back to the first that failed.
+    /// Counts one delivery as finished. After the last one, the level returns to the first failed delivery, if any.
     fn finish_delivery(&mut self, now: Now) {
         assert!(self.delivering > 0, "a delivery ends once");
         self.delivering -= 1;
@@ -146,7 +152,8 @@ impl Level {
         }
     }
 
-    /// Takes the first copy out if it is below `flushed`, and nothing before it is to be delivered again.
+    /// Removes the oldest pending delivery if its copy is flushed and no earlier message must be retried. Returns
+    /// whether it did.
     fn pop_flushed(&mut self, flushed: PhysicalOffset) -> bool {
         let Some((offset, Some(end))) = self.pending_deliveries.front().copied() else { return false };
         let is_safe = end <= flushed && self.first_failed.is_none_or(|failed| offset < failed);
@@ -162,11 +169,11 @@ impl Level {
 #[derive(Debug, Default)]
 pub struct Delays {
     levels: Vec<Level>,
-    /// So many of them are configured.
+    /// The number of levels in the configuration.
     configured_count: usize,
     version: DataVersion,
     changes: ChangeCounter,
-    /// What retention wanted at the last [`Delays::wake_for_retention`].
+    /// The commit log offset below which retention was about to delete at the last [`Delays::wake_for_retention`].
     expiring: Option<PhysicalOffset>,
 }
 
@@ -178,7 +185,7 @@ struct DelayFile {
     offset_table: BTreeMap<String, i64>,
 }
 
-/// What to do with the first message of a level.
+/// When the first waiting message of a level is to be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
     /// Deliver it now.
@@ -188,25 +195,25 @@ pub enum Due {
 }
 
 impl Delays {
-    /// Levels with these delays, all at the start of their queues.
+    /// Creates levels with the given delays, each at the start of its queue.
     #[must_use]
     pub fn new(now: Now, delays_millis: &[i64]) -> Delays {
         let levels = delays_millis.iter().map(|delay| Level::new(now, Some(*delay))).collect();
         Delays { levels, configured_count: delays_millis.len(), ..Delays::default() }
     }
 
-    /// Whether the file can be read.
+    /// Checks that `content` is a valid `delayOffset.json`.
     ///
     /// # Errors
-    /// When it is not JSON of Java's form.
+    /// Fails if the content is not JSON in Java's format.
     pub fn validate_file(content: &[u8]) -> Result<(), json::JsonError> {
         json::from_java::<DelayFile>(content).map(drop)
     }
 
-    /// Takes the offsets of the file, moved into what the queues hold: `range(queue)` gives (min, max).
+    /// Loads the offsets from the file and clamps them to each queue's (min, max) offsets, as given by `range`.
     ///
     /// # Errors
-    /// When it is not JSON of Java's form.
+    /// Fails if the content is not JSON in Java's format.
     pub fn load(
         &mut self,
         now: Now,
@@ -222,7 +229,7 @@ impl Delays {
             let stored = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
             let (min, max) = range(queue_of(index + 1));
             level.next = QueueOffset(stored).clamp(min, max.max(min));
-            // What has expired here is not delivered: another broker may have it.
+            // Messages that expired locally do not count as delivered, because another broker may have them.
             level.durable = QueueOffset(stored).min(level.next);
             level.end = max;
             level.clock_samples.iter_mut().for_each(|clocks| clocks.first_offset = max);
@@ -230,11 +237,10 @@ impl Delays {
         Ok(())
     }
 
-    /// Takes the offsets of the master over. They may be beyond what this slave has of the queues; whoever is promoted loads
-    /// them again.
+    /// Replaces the offsets with the master's. They may exceed this slave's queues; a promoted slave loads them again.
     ///
     /// # Errors
-    /// When it is not JSON of Java's form; nothing changes then.
+    /// Fails without changing anything if the content is not JSON in Java's format.
     pub fn adopt_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
         let file: DelayFile = json::from_java(content)?;
         for (index, level) in self.levels.iter_mut().enumerate() {
@@ -247,10 +253,11 @@ impl Delays {
         Ok(())
     }
 
-    /// Takes over how far a slave came that acted for this master: each level goes on where the one that is further ahead is.
+    /// Merges the progress of a slave that acted for this master. Each level continues at the higher of the two
+    /// offsets.
     ///
     /// # Errors
-    /// When it is not JSON of Java's form; nothing changes then.
+    /// Fails without changing anything if the content is not JSON in Java's format.
     pub fn merge_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
         let file: DelayFile = json::from_java(content)?;
         for (index, level) in self.levels.iter_mut().enumerate() {
@@ -263,8 +270,9 @@ impl Delays {
         Ok(())
     }
 
-    /// Begins to deliver from positions that another broker has named, moved into what the queues hold here: `range(queue)`
-    /// gives (min, max). `acts` is whether that is done for a master or a next leader, who may have what is not here.
+    /// Starts delivering from offsets received from another broker, clamped to each local queue's (min, max) offsets as
+    /// given by `range`. `is_acting` means that this broker stands in for a master or a future leader, which may have
+    /// messages that are missing here.
     pub fn resume(&mut self, now: Now, is_acting: bool, range: impl Fn(QueueId) -> (QueueOffset, QueueOffset)) {
         for (index, level) in self.levels.iter_mut().enumerate() {
             let (min, max) = range(queue_of(index + 1));
@@ -277,8 +285,8 @@ impl Delays {
         }
     }
 
-    /// Goes back to what is safe: the copies behind it may be lost with the leadership in which they were made, or were never this
-    /// broker's. What is being read or delivered still comes to its end.
+    /// Returns each level to its durable offset. Later copies may be lost with the leadership under which they were
+    /// written, or were never written by this broker. Reads and deliveries in progress still complete.
     pub fn rewind_to_durable(&mut self) {
         for level in &mut self.levels {
             level.pending_deliveries.clear();
@@ -294,19 +302,20 @@ impl Delays {
         self.levels.iter().all(Level::is_idle)
     }
 
-    /// Another master has stored the message at `offset`: nothing of it waits for a flush here.
+    /// Records that another master has stored the message at `offset`, so no local flush is needed.
     pub fn on_escaped(&mut self, now: Now, level: usize, offset: QueueOffset) {
         self.on_delivered(now, level, offset, PhysicalOffset(0));
         self.on_flushed(PhysicalOffset(0));
     }
 
-    /// The message at `offset`, and perhaps some behind it, were not found, and another copy may have them.
+    /// Records that the message at `offset`, and possibly later ones, are missing locally and may exist on another
+    /// replica.
     pub fn mark_missing(&mut self, level: usize, offset: QueueOffset) {
         let Some(level) = self.level_mut(level) else { return };
         level.first_missing = Some(level.first_missing.map_or(offset, |first_missing| first_missing.min(offset)));
     }
 
-    /// The file's content.
+    /// Serializes the durable offsets as `delayOffset.json`.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         let table = self.levels.iter().enumerate().filter(|(_, level)| level.durable.0 > 0);
@@ -322,13 +331,13 @@ impl Delays {
         self.changes.is_dirty()
     }
 
-    /// Changes since the start.
+    /// Returns the number of changes since startup.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.changes.count()
     }
 
-    /// The content is about to be written.
+    /// Marks the start of a save, advances the data version and returns the content to write.
     pub fn begin_persist(&mut self, now: Millis) -> Vec<u8> {
         self.changes.begin_save();
         self.version.next(now, 0);
@@ -341,24 +350,25 @@ impl Delays {
         self.configured_count
     }
 
-    /// Up to where each level was delivered (`scheduleMessageOffset_N`): (level, delivered).
+    /// Returns each level with the offset up to which it was delivered (`scheduleMessageOffset_N`).
     pub fn progress(&self) -> impl Iterator<Item = (usize, QueueOffset)> {
         self.levels.iter().enumerate().map(|(index, level)| (index + 1, level.next))
     }
 
-    /// For the queue of each level, the first message whose delivery is not safe yet.
+    /// Returns each level's queue with the offset of the first message that is not durably delivered.
     pub fn undelivered(&self) -> impl Iterator<Item = (QueueId, QueueOffset)> {
         self.levels.iter().enumerate().map(|(index, level)| (queue_of(index + 1), level.durable))
     }
 
-    /// Has all waiting levels read again when retention wants another file, which may hold their messages.
+    /// Makes all waiting levels read again when retention selects another file for deletion, since that file may hold
+    /// their messages.
     pub fn wake_for_retention(&mut self, now: Now, expiring: Option<PhysicalOffset>) {
         if std::mem::replace(&mut self.expiring, expiring) != expiring && expiring.is_some() {
             self.levels.iter_mut().filter(|level| level.has_waiting_messages()).for_each(|level| level.due = now);
         }
     }
 
-    /// The levels that should read their queue now: (level, first offset).
+    /// Returns the levels that must read their queue now, as (level, first offset), and marks them as reading.
     pub fn poll(&mut self, now: Now) -> Vec<(usize, QueueOffset)> {
         let mut reads = Vec::new();
         for (index, level) in self.levels.iter_mut().enumerate() {
@@ -370,7 +380,7 @@ impl Delays {
         reads
     }
 
-    /// A message was put into a level's queue; without others before it, it comes due after the level's delay.
+    /// Records a new message in a level's queue. If no other message is waiting, its due time becomes the level's.
     pub fn on_arrival(&mut self, now: Now, queue: QueueId, offset: QueueOffset, due: Millis) {
         self.ensure_levels(now, level_of(queue));
         let Some(level) = self.level_mut(level_of(queue)) else { return };
@@ -381,16 +391,17 @@ impl Delays {
         }
     }
 
-    /// When some level has something to do: the earliest due time of the idle levels that have messages.
+    /// Returns the earliest due time among the idle levels that have messages.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         self.levels.iter().filter(|level| level.has_waiting_messages()).map(|level| level.due.steady).min()
     }
 
-    /// Whether the message at `offset` with this due time (the tags code of its unit) is delivered now.
+    /// Decides whether the message at `offset` is due. `due` is the time in the tags code of its consume queue entry.
     ///
-    /// A time further away than the level's delay comes from a clock that went back before this broker's start, or from levels that were
-    /// longer once. Java delivers such a message at once, which after a start with a wrong clock is all there is; here it waits as long as its level says.
+    /// A due time further away than the level's delay means that the clock was set back before this broker started, or
+    /// that the level used to be longer. Java delivers such a message immediately, which after a start with a wrong
+    /// clock affects every message. Here it waits for its level's delay.
     #[must_use]
     pub fn due(&self, now: Now, level: usize, offset: QueueOffset, due: Millis) -> Due {
         let Some(level) = level.checked_sub(1).and_then(|index| self.levels.get(index)) else { return Due::Now };
@@ -398,8 +409,8 @@ impl Delays {
         if is_due(due, now) { Due::Now } else { Due::At(due) }
     }
 
-    /// A read has ended: everything below `next` is being delivered, as `delivering` says, or was skipped; `due` is the time of the one
-    /// at `next`.
+    /// Completes a read. Each message below `next` is either listed in `delivering` or was skipped. `due` is the due
+    /// time of the message at `next`.
     pub fn on_read_done(&mut self, level: usize, next: QueueOffset, delivering: &[QueueOffset], due: Option<Now>) {
         let Some(level) = self.level_mut(level) else { return };
         assert!(level.is_reading, "a read of a level ends once");
@@ -409,13 +420,13 @@ impl Delays {
         level.pending_deliveries.extend(delivering.iter().map(|offset| (*offset, None)));
         level.due = due.unwrap_or_default();
         if level.delivering == 0 && level.pending_deliveries.is_empty() && level.durable < next {
-            // Units without a readable record were skipped; nothing of theirs waits for a flush.
+            // Entries without a readable record were skipped, so there is no flush to wait for.
             level.advance_durable(next);
             self.changes.record_change();
         }
     }
 
-    /// The copy of the message at `offset` is in the log up to `end`.
+    /// Records that the copy of the message at `offset` was appended and ends at commit log offset `end`.
     pub fn on_delivered(&mut self, now: Now, level: usize, offset: QueueOffset, end: PhysicalOffset) {
         let Some(level) = self.level_mut(level) else { return };
         if let Some((_, copy)) = level.pending_deliveries.iter_mut().find(|(delivering, _)| *delivering == offset) {
@@ -424,14 +435,14 @@ impl Delays {
         level.finish_delivery(now);
     }
 
-    /// The copy of the message at `offset` could not be written; the level goes back to it after a second.
+    /// Records that the message at `offset` could not be delivered. The level retries it after a second.
     pub fn on_delivery_failed(&mut self, now: Now, level: usize, offset: QueueOffset) {
         let Some(level) = self.level_mut(level) else { return };
         level.first_failed = Some(level.first_failed.map_or(offset, |failed| failed.min(offset)));
         level.finish_delivery(now);
     }
 
-    /// Copies below `flushed` are safe.
+    /// Advances the durable offsets past all copies below the commit log offset `flushed`.
     pub fn on_flushed(&mut self, flushed: PhysicalOffset) {
         for level in &mut self.levels {
             while level.pop_flushed(flushed) {
@@ -440,7 +451,7 @@ impl Delays {
         }
     }
 
-    /// There are at least so many levels, those included that are configured no more.
+    /// Adds unconfigured levels until there are at least `count` levels, up to `LEVELS_MAX`.
     fn ensure_levels(&mut self, now: Now, count: usize) {
         while self.levels.len() < count.min(LEVELS_MAX) {
             self.levels.push(Level::new(now, None));
@@ -452,7 +463,7 @@ impl Delays {
     }
 }
 
-/// Whether one of the clocks says that it is time.
+/// Returns whether either clock has reached the due time.
 fn is_due(due: Now, now: Now) -> bool {
     due.wall <= now.wall || due.steady <= now.steady
 }
@@ -569,7 +580,8 @@ mod tests {
 
     #[test]
     fn message_stored_with_a_skewed_clock_waits_its_level_delay() {
-        // Stored at 20 000 000 by a clock that is `behind` this one, which hears of it 50 ms later; the next comes 100 ms after it.
+        // The first message is stored at 20 000 000 by a clock that lags the local one by `behind`, and arrives 50 ms
+        // later. The second follows after 100 ms.
         let check = |behind: i64, expected: [i64; 2]| {
             let mut delays = delays(r#"{"offsetTable":{"1":3,"2":3}}"#);
             let local_time = |steady: i64| Now { wall: Millis(20_000_000 + steady + behind), steady: Moment(steady) };
@@ -584,7 +596,7 @@ mod tests {
             assert_eq!([delivery_time(0), delivery_time(1)], expected, "{behind}");
         };
         check(0, [5_000, 5_100]);
-        // As of a clock that was set back between the append and this, and of a master whose clock is ahead.
+        // This covers both a clock that was set back between append and arrival, and a master whose clock is ahead.
         check(-3_600_000, [5_050, 5_150]);
     }
 
@@ -616,7 +628,8 @@ mod tests {
 
     #[test]
     fn clock_step_does_not_delay_delivery() {
-        // Both messages of level 2 are to wait 5 s: one comes before the clock is set by `step`, one a second later.
+        // Both messages of level 2 must wait 5 s. One arrives before the clock jumps by `step`, the other a second
+        // later.
         let check = |step: i64, expected: [i64; 2]| {
             let mut delays = delays(r#"{"offsetTable":{"1":3,"2":3}}"#);
             let time_at = |steady: i64| Now { wall: Millis(20_000_000 + steady + step), steady: Moment(steady) };
@@ -661,7 +674,7 @@ mod tests {
         assert_eq!((delays.level_count(), delays.poll(at(0))), (1, vec![(5, QueueOffset(0))]));
         assert_eq!(delays.due(at(0), 5, QueueOffset(0), Millis(9_000)), Due::At(at(9_000)));
         delays.on_read_done(5, QueueOffset(0), &[], Some(at(9_000)));
-        // As a slave of a master with more levels sees it.
+        // A slave receives messages of an unknown level if its master has more levels.
         delays.on_arrival(at(10), QueueId(7), QueueOffset(0), Millis(500));
         assert_eq!((delays.poll(at(499)), delays.poll(at(500))), (vec![], vec![(8, QueueOffset(0))]));
     }

@@ -1,5 +1,7 @@
-//! Whether the next timers may be delivered. One batch is under way at a time, and the next is chosen when the wheel can know of it: when its progress
-//! is dispatched, or all of its messages have escaped.
+//! Timer delivery state, which decides whether the next batch may start.
+//!
+//! One batch is in progress at a time. The next is chosen only when the timer wheel can know about the previous one:
+//! when its progress record is dispatched, or when all its messages have escaped (been stored by other masters).
 
 use super::recent_recalls::RecentRecalls;
 use crate::broker::engine::context::Turn;
@@ -9,34 +11,36 @@ use crate::store::timers::{Delivery, ExternalProgress, TimerProgress};
 
 /// The pause after a delivery that has failed.
 const RETRY_MILLIS: i64 = 1_000;
-/// For so long a leader whose log is damaged leaves timers to the member that is to take over.
+/// How long a leader with a corrupt commit log leaves timers to the member that is to take over.
 const SUCCESSOR_WAIT_MILLIS: i64 = 10_000;
-/// So often a slave with timers asks its master how far it is.
+/// The interval at which a slave with timers queries its master's delivery progress.
 const MASTER_QUERY_INTERVAL_MILLIS: i64 = 1_000;
 
 /// The delivery of timers at one broker.
 #[derive(Debug, Default)]
 pub struct TimerDelivery {
-    /// What its role has it do.
+    /// The delivery mode that the broker's role calls for, or `None` if it delivers no timers.
     mode: Option<Delivery>,
-    /// The log below may have progress, of this broker or of the one that led before.
+    /// The commit log offset that dispatch must reach before the next batch. The log below it may contain progress
+    /// records from this broker or the previous leader.
     awaited_dispatch: PhysicalOffset,
     paused_until: Option<Moment>,
     successor_wait_start: Option<Moment>,
-    /// Of the batch that escapes: what is done with it, its messages that are to be sent, and how many are on their way.
+    /// The progress to report once the current batch has escaped. `unsent` holds its messages that still have to be
+    /// sent, and `escapes_in_flight` counts those awaiting a response.
     escaping: Option<TimerProgress>,
     unsent: Vec<NewMessage>,
     escapes_in_flight: usize,
     pending_progress: Vec<ExternalProgress>,
-    /// The wheel was told of timers that its checkpoint does not show yet.
+    /// Whether the timer wheel has received progress that its checkpoint does not reflect yet.
     pub is_wheel_behind: bool,
     next_master_query: Option<Moment>,
-    /// The latest recalls of this duty. After a change of the duty the log may have lost them.
+    /// Recent recalls. They are cleared when `mode` changes, because the commit log may then have lost them.
     pub recalls: RecentRecalls,
 }
 
 impl TimerDelivery {
-    /// `duty`, when nothing stands in its way.
+    /// Switches to `mode`, and returns it if the next batch may start now.
     pub fn ready_mode(&mut self, turn: &Turn, mode: Option<Delivery>) -> Option<Delivery> {
         let end = turn.view.log_range().1;
         if mode != self.mode {
@@ -47,17 +51,18 @@ impl TimerDelivery {
         mode.filter(|_| is_idle && turn.view.dispatched() >= self.awaited_dispatch.min(end))
     }
 
-    /// What could be written of a batch is in the log up to `end`.
+    /// Records that the appended part of a batch ends at commit log offset `end`.
     pub fn on_appended(&mut self, end: PhysicalOffset) {
         self.awaited_dispatch = end;
     }
 
-    /// A batch cannot be delivered now.
+    /// Pauses delivery briefly because a batch cannot be delivered now.
     pub fn pause(&mut self, now: Moment) {
         self.paused_until = Some(now.plus(RETRY_MILLIS));
     }
 
-    /// Whether a leader that may lack timers holds the others back: its progress would tell every member to forget them.
+    /// Returns whether a leader that may be missing timers should still hold back its remaining timers, and pauses
+    /// delivery if so. Its progress record would make every member forget the missing ones.
     pub fn waits_for_successor(&mut self, now: Moment) -> bool {
         let waits = now.since(*self.successor_wait_start.get_or_insert(now)) < SUCCESSOR_WAIT_MILLIS;
         if waits {
@@ -66,13 +71,14 @@ impl TimerDelivery {
         waits
     }
 
-    /// Other masters are to store a batch.
+    /// Starts forwarding a batch to other masters.
     pub fn begin_escape(&mut self, messages: Vec<NewMessage>, progress: TimerProgress) {
         (self.unsent, self.escaping) = (messages, Some(progress));
         self.finish_escape();
     }
 
-    /// Ends a pause that is over. The messages to send now; [`TimerDelivery::on_escaped`] follows for each.
+    /// Returns the messages to forward now, or none while delivery is paused. The caller must call
+    /// [`TimerDelivery::on_escaped`] for each.
     pub fn take_unsent(&mut self, now: Moment) -> Vec<NewMessage> {
         self.paused_until.take_if(|until| *until <= now);
         if self.paused_until.is_some() {
@@ -82,7 +88,7 @@ impl TimerDelivery {
         std::mem::take(&mut self.unsent)
     }
 
-    /// Another master has stored a message, or none has.
+    /// Records the result of forwarding a message. A message that was not stored is retried after a pause.
     pub fn on_escaped(&mut self, now: Moment, message: NewMessage, is_stored: bool) {
         self.escapes_in_flight -= 1;
         if !is_stored && self.escaping.is_some() {
@@ -98,23 +104,23 @@ impl TimerDelivery {
         }
     }
 
-    /// Whether no message is on its way, and the wheel knows of all batches that are done.
+    /// Returns whether no message is being forwarded and the timer wheel knows about all completed batches.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.escapes_in_flight == 0 && self.pending_progress.is_empty() && !self.is_wheel_behind
     }
 
-    /// Another broker has delivered timers.
+    /// Queues another broker's delivery progress for the timer wheel.
     pub fn report_progress(&mut self, progress: ExternalProgress) {
         self.pending_progress.push(progress);
     }
 
-    /// What the wheel is to hear.
+    /// Takes the next progress report to pass to the timer wheel.
     pub fn take_pending_progress(&mut self) -> Option<ExternalProgress> {
         self.pending_progress.pop()
     }
 
-    /// Whether it is time to ask the master, for a slave that `follows` one.
+    /// Returns whether a slave should query its master's progress now, and schedules the next query.
     pub fn poll_master_query(&mut self, turn: &Turn, is_following: bool) -> bool {
         let now = turn.time.steady;
         let should_query = is_following && turn.view.has_timers();
@@ -127,7 +133,7 @@ impl TimerDelivery {
         is_time
     }
 
-    /// When there is something to do without any event.
+    /// Returns when the pause ends or the next master query is due, whichever is first.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         self.paused_until.into_iter().chain(self.next_master_query).min()

@@ -1,4 +1,4 @@
-//! How a message becomes a timer (Java: `HookUtils.transformTimerMessage`).
+//! Conversion of a sent message into a timer (Java: `HookUtils.transformTimerMessage`).
 
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::internal_messages::schedule_as_timer;
@@ -7,15 +7,15 @@ use crate::protocol::ids::Millis;
 use crate::protocol::{timer, topic_name};
 use crate::store::NewMessage;
 
-/// Moves a message that names a time of delivery to the timer topic, and returns its slot. One that names none, whose time has passed, or that
-/// has waited for it already (it is sent again by a consumer) stays as it is.
+/// Moves a message with a delivery time to the timer topic and returns its slot. The message is left unchanged if it
+/// has no delivery time, the time has passed, or it has already waited as a timer and a consumer is resending it.
 ///
 /// # Errors
-/// Timers are switched off, the time is no number or too far away, or its slot is congested.
+/// Fails if timers are disabled, the time is not a number or is too far ahead, or the slot is congested.
 pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<Option<Millis>, Error> {
     let (options, now) = (&turn.config.timers, turn.time.wall);
     let timer_properties = timer::Properties::parse(&message.properties);
-    // A delay level goes before a time, as in Java.
+    // As in Java, a delay level takes precedence over a delivery time.
     let is_already_scheduled = matches!(&*message.topic, topic_name::WHEEL_TIMER | topic_name::SCHEDULE);
     if !timer_properties.has_delivery_time() || timer_properties.slot.is_some() || is_already_scheduled {
         return Ok(None);
@@ -24,12 +24,11 @@ pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<
         return Err(Error::TimerDisabled);
     }
     let illegal = |reason: &str| Error::MessageIllegal { reason: format!("timer message illegal, {reason}") };
-    let time = timer_properties
-        .delivery_time(now)
-        .ok_or_else(|| illegal("its delay or time of delivery is no whole number"))?;
+    let time =
+        timer_properties.delivery_time(now).ok_or_else(|| illegal("its delay or delivery time is not an integer"))?;
     if time <= now {
         return if timer_properties.recalls.is_some() {
-            Err(illegal("what it is to delete is due already"))
+            Err(illegal("the message to delete is already due"))
         } else {
             Ok(None)
         };

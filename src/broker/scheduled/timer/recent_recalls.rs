@@ -1,22 +1,24 @@
-//! The latest recalls, by their key. The index has a recall only after dispatch, and a lookup that began earlier does not know of it.
+//! Cache of recent recalls by key. The index contains a recall only after dispatch, so a lookup that began earlier
+//! would miss it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Recalls that are remembered, and the longest key: its parts come from a client.
+/// The maximum number of remembered recalls. `KEY_BYTES_MAX` also limits the key length, because clients supply the
+/// key's parts.
 const RECALLS_MAX: usize = 4_096;
 const KEY_BYTES_MAX: usize = 512;
 
-/// How far a recall has come.
+/// The progress of a recall's append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecallState {
-    /// It is with the store.
+    /// The append is in progress.
     Unwritten,
-    /// It is in the log.
+    /// The recall is in the commit log.
     Written,
 }
 
-/// The recalls.
+/// The most recent recalls and the state of their appends.
 #[derive(Debug, Default)]
 pub struct RecentRecalls {
     by_key: BTreeMap<Arc<str>, RecallState>,
@@ -24,13 +26,13 @@ pub struct RecentRecalls {
 }
 
 impl RecentRecalls {
-    /// The one with this key.
+    /// Returns the state of the recall with this key.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<RecallState> {
         self.by_key.get(key).copied()
     }
 
-    /// A recall is about to be appended.
+    /// Records a recall that is about to be appended.
     pub fn begin(&mut self, key: &str) {
         if key.len() > KEY_BYTES_MAX {
             return;
@@ -45,7 +47,7 @@ impl RecentRecalls {
         self.oldest_first.push_back(key);
     }
 
-    /// Its append has succeeded or failed.
+    /// Records whether the append of a recall succeeded. A failed recall is forgotten.
     pub fn finish(&mut self, key: &str, is_stored: bool) {
         if !is_stored {
             self.by_key.remove(key);

@@ -1,4 +1,5 @@
-//! The messages of a batch that need more than a place in the batch's queue: delayed ones, those of a lite topic, and received ones that are sent again.
+//! Special handling of individual messages in a batch: delayed messages, messages for a lite topic, and received
+//! messages that are sent again.
 
 use std::sync::Arc;
 
@@ -13,22 +14,23 @@ use crate::protocol::headers::send::SendRequest;
 use crate::protocol::properties::{Directives, key};
 use crate::store::{Appended, NewMessage};
 
-/// Whether a message of a batch with these properties is stored as it is.
+/// Returns whether a batch message with these properties can be stored unchanged.
 pub(super) fn is_plain(properties: &[u8]) -> bool {
     let text = String::from_utf8_lossy(properties);
     let directives = Directives::parse(&text);
     !(is_deferred(&directives) || directives.has_broker_properties || text.contains(key::LITE_TOPIC))
 }
 
-/// Whether a message is not to be delivered at once.
+/// Returns whether delivery is deferred by a transaction, a timer or a delay level.
 pub(crate) fn is_deferred(directives: &Directives<'_>) -> bool {
     directives.prepares_transaction || directives.timed || directives.delay_level > 0
 }
 
-/// Treats a message of a batch as it would be treated alone.
+/// Applies the same routing and property changes to a batch message as to a single message.
 ///
 /// # Errors
-/// It begins a transaction, for which the response to a batch has no fields, or its delay or lite topic is refused.
+/// Fails if the message's delay or lite topic is invalid, or if it begins a transaction, because a batch response has
+/// no fields for one.
 pub(crate) fn route(
     schedule: &Schedule,
     turn: &Turn,
@@ -44,7 +46,7 @@ pub(crate) fn route(
         .unwrap_or_else(|| client_properties.into_owned());
     let directives = Directives::parse(&text);
     if crate::broker::transactions::handler::begins_transaction(header, &directives)? {
-        return Err(Error::MessageIllegal { reason: "a batch cannot hold a message of a transaction".to_owned() });
+        return Err(Error::MessageIllegal { reason: "a batch cannot contain a transactional message".to_owned() });
     }
     let level = directives.delay_level;
     crate::broker::lite::attributes::set_dispatch_queue(turn, config, &mut text)?;
@@ -53,7 +55,8 @@ pub(crate) fn route(
     enqueue::transform_timer_message(turn, message).map(drop)
 }
 
-/// Counts each message of a batch for the topic that stores it; a delayed one counts for `sent_to` when it is delivered.
+/// Records each message of a batch in the stats of the topic that stores it. A delayed message is counted for `sent_to`
+/// only on delivery.
 pub(crate) fn record_stats(stats: &mut Stats, turn: &Turn, sent_to: &str, topics: &[Arc<str>], appended: &Appended) {
     let ends = appended.physical.iter().skip(1).chain([&appended.end]);
     for (topic, (start, end)) in topics.iter().zip(appended.physical.iter().zip(ends)) {

@@ -1,13 +1,15 @@
-//! Plain sends: nearly all that a broker gets, so its one task does as little for them as it can.
+//! Fast path for plain sends. They make up nearly all requests, so as much work as possible is moved out of the
+//! broker's single actor task.
 //!
 //! ```text
-//! connection's task   header, checks of form, properties, checksums, keys      PlainSend::of
-//! the turn            may this topic take it? numbers, one copy, one write     Core::send_plain, Core::plain_appended
-//! connection's task   message ids and the answer's fields; frees the memory    Receipt
+//! connection task   decode and validate; properties, checksums, keys       PlainSend::prepare
+//! broker actor      check the topic, assign offsets, one copy, one write   Core::send_plain, Core::on_plain_appended
+//! connection task   build message ids and response; free the memory        SendReceipt
 //! ```
 //!
-//! Plain is what goes to the queue that it names as it is. Whatever else there is to do (a refusal, a new topic, a delay, a retry, a transaction, a
-//! priority, a lite topic) is left to send.rs, which takes any send; a property test holds the two together.
+//! A send is plain if it is stored unchanged in the queue that it names. Everything else (rejections, new topics,
+//! delays, retries, transactions, priorities, lite topics) takes the general path in `mod.rs`, which can handle any
+//! send. A property test checks that both paths give the same result.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,7 +41,7 @@ use crate::protocol::topic_name;
 use crate::remoting::LazyResponse;
 use crate::store::{AppendError, Appended, Entry, PreparedMessages};
 
-/// A send on its way through the turn and back, in one allocation.
+/// The state of a plain send, passed from the connection task to the broker actor and back in a single allocation.
 #[derive(Debug)]
 pub struct PlainSend {
     topic: ShortText,
@@ -56,7 +58,7 @@ pub struct PlainSend {
     append_position: AppendPosition,
 }
 
-/// One that its topic takes.
+/// A plain send that has passed the broker's checks and is ready to be appended.
 #[derive(Debug)]
 pub struct AcceptedSend {
     to: RequestId,
@@ -66,7 +68,7 @@ pub struct AcceptedSend {
 }
 
 impl PlainSend {
-    /// Prepares a request of the client at `remote`; none if it is no plain send.
+    /// Prepares a request from the client at `remote` for the fast path. Returns `None` if it is not a plain send.
     #[must_use]
     pub fn prepare(command: &Command, remote: SocketAddr) -> Option<Box<PlainSend>> {
         let field = match command.code {
@@ -74,7 +76,8 @@ impl PlainSend {
             request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => "i",
             _ => return None,
         };
-        // Before the header, which other kinds of messages would have read twice.
+        // Check the properties before decoding the header, so that sends that take the general path are not decoded
+        // twice.
         let client_properties = command.ext.get(field).unwrap_or_default();
         let directives = Some(Directives::parse(client_properties))
             .filter(|directives| needs_no_special_handling(directives, client_properties))?;
@@ -111,7 +114,7 @@ impl PlainSend {
         }))
     }
 
-    /// Its topic, if there is no doubt that it takes the messages.
+    /// Returns the topic if it exists and accepts this send. `None` leaves the decision to the general path.
     fn topic<'c>(&self, catalogue: &'c Catalogue, turn: &Turn) -> Option<(&'c Arc<str>, &'c TopicConfig)> {
         let (name, config) = catalogue.topics.get(&self.topic)?;
         let is_writable = perm::is_writable(config.perm & i32::from(turn.config.requests.permission))
@@ -120,7 +123,7 @@ impl PlainSend {
         is_writable.then_some((name, config))
     }
 
-    /// Adds what a broker adds to a single message.
+    /// Adds the broker's properties to a single (non-batch) message, and a unique key if it has none.
     fn complete_properties(&mut self, topic: &str, turn: &Turn, unique_ids: &mut UniqueIds) {
         self.messages.add_properties(turn.broker_properties());
         if self.receipt.unique_key.is_none() {
@@ -155,7 +158,7 @@ impl LazyResponse for PlainSend {
 }
 
 impl AcceptedSend {
-    /// What the store is to append.
+    /// Returns the entry for the store to append.
     pub(in crate::broker) fn entry(&self, store_host: SocketAddr) -> Entry<'_> {
         let send = &*self.send;
         let shared = NewRecord {
@@ -176,7 +179,8 @@ impl AcceptedSend {
 }
 
 impl Core {
-    /// Takes the send that was prepared of `command`; none when that is to be handled as any other request.
+    /// Accepts the plain send that was prepared from `command`. Returns `None` if `command` must take the general path
+    /// instead.
     pub(in crate::broker) fn send_plain(
         &mut self,
         now: Now,
@@ -197,7 +201,7 @@ impl Core {
         Some(AcceptedSend { to, topic: Arc::clone(topic), goal, send })
     }
 
-    /// Its messages are in the log, or not.
+    /// Handles the result of appending a plain send to the commit log.
     pub(in crate::broker) fn on_plain_appended(
         &mut self,
         elapsed: Duration,

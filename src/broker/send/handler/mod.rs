@@ -1,10 +1,11 @@
-//! SEND_MESSAGE (10), SEND_MESSAGE_V2 (310), SEND_BATCH_MESSAGE (320).
+//! Handlers for SEND_MESSAGE (10), SEND_MESSAGE_V2 (310) and SEND_BATCH_MESSAGE (320).
 //!
 //! ```text
-//! header -> checks (permission, name, topic or its creation, queue) -> message or batch -> Action::Append
-//!        -> appended -> answered at once, or when flushed (SYNC_FLUSH and WAIT)
+//! header -> validation (permission, name, topic or its creation, queue) -> message or batch -> Action::Append
+//!        -> appended -> respond immediately, or after the flush (SYNC_FLUSH and WAIT)
 //! ```
-//! Rules: Java's `SendMessageProcessor` and `AbstractSendMessageProcessor`. Sends that need none of its special cases take a shorter way (plain.rs).
+//! The rules follow Java's `SendMessageProcessor` and `AbstractSendMessageProcessor`. Sends that need no special
+//! handling take the fast path in `fast_path.rs`.
 
 mod batch;
 pub mod fast_path;
@@ -42,29 +43,29 @@ use crate::protocol::sys_flag::{self, perm};
 use crate::protocol::topic_name;
 use crate::store::{Append, Appended, NewMessage};
 
-/// Topics of one byte of length; batches know no others.
+/// Maximum topic length for a batch. Batches support only the record format with a one-byte topic length.
 const BATCH_TOPIC_BYTES_MAX: usize = 127;
 
-/// A send whose messages are with the store.
+/// A send that waits for the store to append its messages.
 #[derive(Debug)]
 pub struct PendingSend {
-    /// Who waits.
+    /// The request to respond to.
     pub to: RequestId,
     /// The topic as stored.
     pub topic: Arc<str>,
     /// The topic of each message, for a batch with delayed messages; otherwise empty.
     batch_topics: Vec<Arc<str>>,
-    /// `message_type` of the metrics.
+    /// The `message_type` label for metrics.
     pub kind: MessageKind,
-    /// The transaction that it begins.
+    /// The half message, if this send begins a transaction.
     half: Option<PreparedHalf>,
     receipt: SendReceipt,
-    /// What the answer waits for.
+    /// The durability that must be reached before the response is sent.
     goal: Durability,
 }
 
 impl Core {
-    /// Handles a send; the answer follows the append.
+    /// Validates a send and schedules its append. The response is sent after the append.
     pub(in crate::broker) fn send(
         &mut self,
         now: Millis,
@@ -143,7 +144,8 @@ impl Core {
             body: command.body.to_bytes(),
         };
         let slot = if is_timed { enqueue::transform_timer_message(&self.turn, &mut message)? } else { None };
-        // A broker has accepted it before: a consumer returns it, or an acting slave forwards it.
+        // A broker has already accepted this message, so it must not be rejected for its size now. It is being sent
+        // back by a consumer or forwarded by a slave that is acting master.
         if was_stored || topic_name::is_retry(header.topic) {
             property_limit::shrink_to_limit(&mut message);
         }
@@ -214,7 +216,7 @@ impl Core {
         Ok((Append { messages }, pending))
     }
 
-    /// The messages of a send are in the log, or not.
+    /// Handles the result of appending the messages of a send to the commit log.
     pub(in crate::broker) fn on_send_appended(
         &mut self,
         elapsed: Duration,
@@ -240,7 +242,8 @@ impl Core {
         if let Some(half) = pending.half.take() {
             self.transactions.on_prepared(&self.turn, half, &appended);
         }
-        // As in Java, what goes to a retry or dead letter topic at once has no part in `rocketmq_messages_in_total`.
+        // As in Java, messages stored directly in a retry or dead letter topic are not counted in
+        // `rocketmq_messages_in_total`.
         let is_retry_or_dlq = topic_name::is_retry(&pending.topic) || topic_name::is_dlq(&pending.topic);
         if pending.batch_topics.is_empty() {
             self.stats.record_append(
@@ -260,18 +263,21 @@ impl Core {
         self.respond(to, GatedResponse { response, gate: ResponseGate::Stored { durability: goal, end } }, actions);
     }
 
-    /// A queue for a producer that leaves the choice to the broker: each in turn, so that the core needs no chance.
+    /// Picks a queue for a producer that leaves the choice to the broker. It uses round robin so that the core needs no
+    /// randomness.
     pub(crate) fn next_queue(&mut self, queues: i32) -> QueueId {
         self.next_queue_index = self.next_queue_index.wrapping_add(1) & i32::MAX;
         QueueId(self.next_queue_index % queues.max(1))
     }
 }
 
-/// Permission, name, topic, queue: `AbstractSendMessageProcessor.msgCheck`.
+/// Validates the permissions, topic and queue id of a send, creating the topic if allowed (Java:
+/// `AbstractSendMessageProcessor.msgCheck`).
 ///
-/// A brokerPermission without the write bit drains a broker: producers learn it from the route within 30 s, and until
-/// then their sends are taken, except to order topics. A topic without the write bit refuses at once; Java leaves
-/// that to the route too and so stores what a client with an old route, or none, sends to a read-only topic.
+/// A `brokerPermission` without the write bit drains a broker. Producers see the route change within 30 s, and until
+/// then their sends are accepted, except to ordered topics. A topic without the write bit rejects sends immediately.
+/// Java relies on the route for that too, so it stores messages sent to a read-only topic by a client with a stale
+/// route or none.
 pub(super) fn check_send(
     catalogue: &mut Catalogue,
     turn: &Turn,
@@ -279,7 +285,8 @@ pub(super) fn check_send(
     header: &SendRequest<'_>,
     client: &Client,
 ) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
-    // Ordered consumers send their dead letters to their retry topic, and cannot go on before that succeeds.
+    // Ordered consumers send their dead letters to their retry topic and are blocked until that succeeds, so retry
+    // topics are exempt.
     let is_order_topic = || {
         !topic_name::is_retry(header.topic)
             && catalogue.topics.get(header.topic).is_some_and(|(_, config)| config.order)
@@ -335,7 +342,8 @@ fn find_or_create_topic(
     Ok((Arc::clone(name), Arc::clone(config)))
 }
 
-/// Just as much room as most messages need: what is left over would cost an allocation when the text becomes shared bytes.
+/// Copies the client's properties into a string with exactly the capacity that most messages need. Spare capacity would
+/// cost an extra allocation when the string is converted to `Bytes`.
 fn with_capacity_for_broker_properties(turn: &Turn, client_properties: &str) -> String {
     let added = turn.broker_properties().len();
     let separator = usize::from(!client_properties.is_empty() && !client_properties.ends_with('\u{2}'));
@@ -344,7 +352,8 @@ fn with_capacity_for_broker_properties(turn: &Turn, client_properties: &str) -> 
     properties
 }
 
-/// Adds what the broker adds to every message and takes away what only brokers may set; returns the message's unique key.
+/// Adds the broker's properties and removes any that only a broker may set. Returns the message's unique key,
+/// generating one if necessary.
 fn complete_properties(
     unique_ids: &mut UniqueIds,
     turn: &Turn,
@@ -369,8 +378,8 @@ fn complete_properties(
     }
 }
 
-/// A message a consumer sends to its retry topic goes to the dead letter topic when it was tried too often, or when
-/// its group consumes in order (`SendMessageProcessor.handleRetryAndDLQ`): that topic and its queue.
+/// Returns the dead letter topic and queue if a message sent to a retry topic must go there instead. That is the case
+/// if it has exceeded its retry limit or its group consumes in order (Java: `SendMessageProcessor.handleRetryAndDLQ`).
 fn redirect_retry(
     catalogue: &mut Catalogue,
     clients: &Clients,
@@ -394,7 +403,7 @@ fn redirect_retry(
     Ok(Some((catalogue.dead_letter_topic(turn, &group)?, QueueId(0))))
 }
 
-/// A delay level moves a message to the schedule topic (`HookUtils.transformDelayLevelMessage`).
+/// Redirects a message with a delay level to the schedule topic (Java: `HookUtils.transformDelayLevelMessage`).
 pub(in crate::broker) fn apply_delay_level(
     schedule: &Schedule,
     level: i32,
@@ -411,27 +420,30 @@ pub(in crate::broker) fn apply_delay_level(
     *queue = crate::broker::scheduled::delay::levels::queue_of(level);
 }
 
-/// The answer to a send that the log has not taken.
+/// Counts a failed append and builds the error response.
 pub(super) fn store_failure_response(stats: &mut Stats, to: RequestId, error: &Error) -> Action {
     stats.put_failed += 1;
     Action::Reply { to, response: error.to_response() }
 }
 
-/// What a client says of a transaction in which it is not would hide its message (Java stores it, and nobody ever reads it).
+/// Returns the `sysFlag` to store. The client's transaction bits are cleared, because they would hide a
+/// non-transactional message from consumers. Java stores them, and such a message is never delivered.
 pub(super) fn stored_sys_flag(client_flag: i32, config: &TopicConfig) -> i32 {
     let multi_tag = config.topic_filter_type == crate::protocol::body::topic::TopicFilterType::MultiTag;
     let client_flag = sys_flag::with_transaction(client_flag, sys_flag::TRANSACTION_NONE);
     client_flag | if multi_tag { sys_flag::MULTI_TAGS } else { 0 }
 }
 
-/// Each queue is a priority, the last one all higher ones too, whatever the topic's type. A message of another kind loses its priority.
+/// Returns the queue for a message's priority, regardless of the topic's type. The queue id equals the priority, and
+/// the last queue also takes all higher priorities. A message that is not of the normal kind loses its priority
+/// property.
 fn priority_queue(kind: MessageKind, topic: &str, config: &TopicConfig, properties: &mut String) -> Option<QueueId> {
     let priority: i32 = properties::get(properties, key::PRIORITY)?.parse().ok().filter(|priority| *priority >= 0)?;
     if kind != MessageKind::Normal {
         properties::remove(properties, key::PRIORITY);
         return None;
     }
-    // A dead letter has left the topic that it was sent to.
+    // A dead letter is stored in another topic than it was sent to, so its priority does not select the queue.
     (topic == config.topic_name).then(|| QueueId(priority.min(config.write_queue_nums - 1).max(0)))
 }
 

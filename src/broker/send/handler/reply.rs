@@ -1,11 +1,13 @@
-//! SEND_REPLY_MESSAGE (324), SEND_REPLY_MESSAGE_V2 (325): a consumer answers a message, and the client that has asked gets the reply at once.
+//! SEND_REPLY_MESSAGE (324) and SEND_REPLY_MESSAGE_V2 (325) of request-reply messaging. A consumer (the replier)
+//! replies to a message, and the broker pushes the reply directly to the requester.
 //!
 //! ```text
-//! header -> checks of every send -> PUSH_REPLY_MESSAGE_TO_CLIENT (326) on the connection that the asker has as a producer
-//!   -> the asker has it, or not -> the log has it too (storeReplyMessageEnable) -> the replier learns whether the asker has it
+//! header -> usual send validation -> PUSH_REPLY_MESSAGE_TO_CLIENT (326) on the requester's producer connection
+//!   -> push succeeds or fails -> append to the commit log (storeReplyMessageEnable) -> push result to the replier
 //! ```
-//! Rules: Java's `ReplyMessageProcessor`. The asker has the reply also when the log does not take it, so that is no failure. One that the log takes is as safe
-//! as any other message when the replier is answered.
+//! The rules follow Java's `ReplyMessageProcessor`. A failed append does not fail the request, because the push does
+//! not depend on it. A stored reply is as durable as any other message by the time the replier receives a success
+//! response.
 
 use std::time::Duration;
 
@@ -35,21 +37,21 @@ use crate::store::{Append, Appended, NewMessage};
 use super::{message_kind, stored_sys_flag};
 use crate::broker::engine::request::{Client, RequestId, ok};
 
-/// A reply that is on its way to the asker, or has been.
+/// A reply that is being pushed to the requester, or is being stored after the push.
 #[derive(Debug)]
 pub struct PendingReply {
-    /// Who has sent it, and waits.
+    /// The replier's request, which waits for the response.
     to: RequestId,
-    /// The queue that the replier is told.
+    /// The queue id reported to the replier.
     queue: QueueId,
     kind: MessageKind,
     waits_for_store: bool,
-    /// As it will be stored.
+    /// The reply in the form in which it will be stored.
     message: NewMessage,
 }
 
 impl Core {
-    /// Checks a reply and gives it to the client that has asked.
+    /// Validates a reply and pushes it to the requester.
     pub(crate) fn reply(
         &mut self,
         now: Millis,
@@ -99,7 +101,7 @@ impl Core {
         Ok(())
     }
 
-    /// The reply is in the log, or not.
+    /// Handles the result of appending a reply to the commit log.
     pub(in crate::broker) fn on_reply_stored(
         &mut self,
         elapsed: Duration,
@@ -114,7 +116,8 @@ impl Core {
             }
         };
         self.stats.record_append(self.turn.time.steady, &reply.message.topic, Some(reply.kind), &appended);
-        // A failure is told at once: a flush that is late would make a success of it.
+        // Report a failed push immediately. Otherwise a flush timeout would replace the error with a code that clients
+        // treat as success.
         let waits = push_result.is_ok() && !goal.is_immediate();
         let after =
             if waits { ResponseGate::Stored { durability: goal, end: appended.end } } else { ResponseGate::Immediate };
@@ -126,7 +129,7 @@ impl Core {
     }
 }
 
-/// The asker has answered, or not.
+/// Handles the requester's response to a pushed reply, or the failure of the push.
 pub(in crate::broker) fn on_reply_pushed(
     leadership: &Leadership,
     stats: &mut Stats,
@@ -149,7 +152,7 @@ fn store_reply(
 ) {
     if let Err(error) = &push_result {
         let (broker, client) = (&turn.identity, reply.message.born_host);
-        tracing::info!(%broker, %client, %error, "a reply has not reached who asked");
+        tracing::info!(%broker, %client, %error, "failed to push a reply message to the requester");
     }
     if !turn.config.requests.store_replies {
         let response = response_to_replier(turn, push_result, reply.queue, None);
@@ -174,12 +177,12 @@ fn on_reply_store_failed(
     actions: &mut Vec<Action>,
 ) {
     stats.put_failed += 1;
-    tracing::warn!(broker = %turn.identity, topic = %reply.message.topic, %error, "a reply is not stored");
+    tracing::warn!(broker = %turn.identity, topic = %reply.message.topic, %error, "failed to store a reply message; the push to the requester is unaffected");
     let response = response_to_replier(turn, push_result, reply.queue, None);
     actions.push(Action::Reply { to: reply.to, response });
 }
 
-/// Where the client takes its reply that has asked.
+/// Returns the connection of the requester named in the reply's properties.
 fn requester_connection(clients: &Clients, properties: &str) -> Result<ConnectionId, Error> {
     let name = key::MESSAGE_REPLY_TO_CLIENT;
     let client = properties::get(properties, name)
@@ -190,7 +193,7 @@ fn requester_connection(clients: &Clients, properties: &str) -> Result<Connectio
         .ok_or_else(|| Error::Failed { reason: format!("push reply message fail, channel of <{client}> not found.") })
 }
 
-/// The reply as the asker gets it.
+/// Builds the request that pushes the reply to the requester.
 fn push_request(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: Bytes) -> Command {
     let mut properties = header.properties.unwrap_or_default().to_owned();
     properties::set(&mut properties, key::PUSH_REPLY_TIME, &turn.time.wall.0.to_string());
@@ -216,18 +219,19 @@ fn push_request(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: By
     command
 }
 
-/// Whether the asker has taken the reply with these properties.
+/// Converts the requester's response to the result of the push. The reply's `properties` supply the client id for the
+/// error.
 fn push_result(properties: &[u8], response: Result<Command, String>) -> Result<(), Error> {
     let reason = match response {
         Ok(response) if response.code == response::SUCCESS => return Ok(()),
-        Ok(response) => response.remark.unwrap_or_else(|| format!("it answers with code {}", response.code)),
+        Ok(response) => response.remark.unwrap_or_else(|| format!("the client responded with code {}", response.code)),
         Err(error) => error,
     };
     let client = properties::get_stored(properties, key::MESSAGE_REPLY_TO_CLIENT).unwrap_or_default();
     Err(Error::Failed { reason: format!("push reply message to {client} fail: {reason}") })
 }
 
-/// What the replier is told: whether the asker has the reply, and where it is stored, if it is.
+/// Builds the response to the replier: the result of the push and, if the reply was stored, its position.
 fn response_to_replier(
     turn: &Turn,
     push_result: Result<(), Error>,
@@ -238,7 +242,7 @@ fn response_to_replier(
     let id = stored.and_then(|appended| appended.physical.first());
     let id = id.map(|offset| message_id::encode(turn.store_host(), *offset));
     SendResponse {
-        // As Java says it: clients cannot read an answer without an id.
+        // Clients cannot decode a response without a message id, so use "0" as Java does.
         msg_id: id.as_deref().unwrap_or("0"),
         queue_id: queue,
         queue_offset: stored.map_or(QueueOffset(0), |appended| appended.queue_offset),

@@ -1,4 +1,4 @@
-//! A message in a batch is treated as it would be alone.
+//! Tests that a message in a batch is treated like a single message.
 
 use bytes::BytesMut;
 
@@ -9,7 +9,8 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::ids::QueueId;
 use crate::protocol::properties::key;
 
-/// Sends bodies with their properties to `t`, with `shared` in the header; the response code.
+/// Sends a batch of (body, properties) to topic `t`, with the properties `shared` in the header. Returns the response
+/// code.
 fn send_batch(bench: &mut Bench, shared: &str, elements: &[(&str, &str)]) -> i32 {
     let mut bytes = BytesMut::new();
     for (body, properties) in elements {

@@ -1,4 +1,4 @@
-//! The short way of plain sends and the long one of all others come to the same.
+//! Tests that the fast path and the general path give the same result.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -59,7 +59,7 @@ fn send() -> impl Strategy<Value = Command> {
     })
 }
 
-/// The log, the units of its queues, and what the index finds for the keys of its records.
+/// Returns the commit log, the consume queue entries, and the results of index lookups for each record's keys.
 fn store_contents(bench: &Bench) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
     let view = bench.machine.store.view();
     let log = view.log_bytes(PhysicalOffset(0), 1 << 20, ReadMode::Blocking).unwrap().unwrap_or_default();
@@ -87,7 +87,7 @@ fn a_message_is_deleted_with_its_topic_in_the_same_turn() {
         bench.create_topic("T");
         let send = command(request::SEND_MESSAGE_V2, &send_fields("T", "0", ""), "old");
         bench.send_together(&[send, command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")], "")], is_prepared);
-        assert_eq!(bench.replies.iter().map(|(_, answer)| answer.code).collect::<Vec<_>>(), [0, 0]);
+        assert_eq!(bench.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [0, 0]);
         bench.create_topic("T");
         assert_eq!(bench.machine.store.view().queue_range("T", QueueId(0)).max.0, 0);
     }
@@ -99,14 +99,14 @@ proptest! {
     #[test]
     fn fast_and_general_paths_store_and_respond_identically(sends in prop::collection::vec(send(), 40), flush in select(&["SYNC", "ASYNC"][..])) {
         prop_assume!(sends.iter().any(|send| PlainSend::prepare(send, client(1).remote).is_some()));
-        let [short, long] = [true, false].map(|is_prepared| {
+        let [fast, general] = [true, false].map(|is_prepared| {
             let mut bench = Bench::with(&format!("flushDiskType = \"{flush}_FLUSH\""));
             bench.create_topic("T");
             sends.chunks(5).for_each(|turn| bench.send_together(turn, is_prepared));
             bench
         });
-        prop_assert_eq!(short.replies.len(), sends.len());
-        prop_assert_eq!(&short.replies, &long.replies);
-        prop_assert_eq!(store_contents(&short), store_contents(&long));
+        prop_assert_eq!(fast.replies.len(), sends.len());
+        prop_assert_eq!(&fast.replies, &general.replies);
+        prop_assert_eq!(store_contents(&fast), store_contents(&general));
     }
 }

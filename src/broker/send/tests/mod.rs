@@ -1,4 +1,4 @@
-//! Sends, send-backs, delays: codes and remarks, and where messages end up.
+//! Tests of sends, send-backs and delays: response codes, remarks, and where messages are stored.
 
 mod batch;
 mod fast_path;
@@ -17,7 +17,7 @@ use crate::protocol::json;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::ReadMode;
 
-/// A send with some header fields changed.
+/// Sends a message with the header fields in `changes` overridden.
 fn send(bench: &mut Bench, topic: &str, changes: &[(&str, &str)], body: &str) -> Command {
     let mut fields = send_fields(topic, "0", "");
     fields.retain(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
@@ -29,7 +29,7 @@ fn max_offset(bench: &Bench, topic: &str, queue: i32) -> i64 {
     bench.machine.core.turn.view.queue_range(topic, QueueId(queue)).max.0
 }
 
-/// Properties of the last message of a queue, as (name, value) of those asked for.
+/// Returns the property `name` of the last message in a queue.
 fn property(bench: &Bench, topic: &str, queue: i32, name: &str) -> Option<String> {
     let last = QueueOffset(max_offset(bench, topic, queue) - 1);
     let unit =
@@ -73,7 +73,8 @@ fn sends_are_validated_as_in_java() {
         &[("c", "nothing")],
         "x",
         17,
-        "topic[new] not exist, apply first please! Create it with mqadmin updateTopic, or set autoCreateTopicEnable=true",
+        "topic[new] not exist, apply first please! Create it with mqadmin updateTopic, or set \
+         autoCreateTopicEnable=true",
     );
     check("t", &[], &large, 13, "the message has 2049 bytes, at most 2048 are allowed (maxMessageSize)");
     check(
@@ -96,7 +97,8 @@ fn sends_are_validated_as_in_java() {
     assert_eq!(max_offset(&bench, "t", 0), 1);
 }
 
-/// The first message of a log used to end its broker when it said that it was rolled back: it stood where a damaged one does.
+/// Regression test: a first commit log record flagged as rolled back was mistaken for corruption and stopped the
+/// broker.
 #[test]
 fn transaction_flags_on_a_normal_message_are_ignored() {
     for flags in ["4", "8", "12"] {
@@ -175,7 +177,7 @@ fn delayed_messages_are_delivered_when_due() {
     assert_eq!(property(&bench, "t", 0, "REAL_TOPIC").as_deref(), Some("t"));
 }
 
-/// Messages and bytes under a name of Java's statistics.
+/// Returns the total of one of the Java-compatible broker stats.
 fn stat_total(bench: &mut Bench, name: &str, key: &str) -> u64 {
     bench.machine.core.stats.find(name, key).map_or(0, Series::total)
 }
@@ -222,14 +224,15 @@ fn put_latency_includes_the_batch_write() {
         let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
         (table["putMessageDistributeTime"][..52].to_owned(), table["putMessageEntireTimeMax"].clone())
     };
-    // The message and its delivery; with SYNC_FLUSH the producer waits for a sync that comes 7 ms later.
+    // Two appends are measured: the message and its delayed delivery. With SYNC_FLUSH, the producer waits for an fsync
+    // that completes 7 ms later.
     let asynchronous = shown("");
     assert_eq!(asynchronous, ("[<=0ms]:0 [0~10ms]:0 [10~50ms]:0 [50~100ms]:2 [100~2".to_owned(), "60".to_owned()));
     let synchronous = shown("flushDiskType = \"SYNC_FLUSH\"");
     assert_eq!(synchronous, ("[<=0ms]:0 [0~10ms]:1 [10~50ms]:0 [50~100ms]:1 [100~2".to_owned(), "60".to_owned()));
 }
 
-/// Gives the message at `offset` back.
+/// Sends CONSUMER_SEND_MSG_BACK for the message at commit log offset `offset`.
 fn send_back(bench: &mut Bench, offset: &str, level: &str, max: &str) -> Command {
     let fields =
         [("offset", offset), ("group", "g"), ("delayLevel", level), ("originTopic", "t"), ("maxReconsumeTimes", max)];
@@ -263,7 +266,11 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
     assert_eq!(of_group, [("SCHEDULE_TOPIC_XXXX", 0, 0), ("t", 3, 2)]);
     let stored = snapshot.incoming.iter().filter(|counts| counts.messages > 0);
     let kinds: Vec<_> = stored.map(|counts| (&*counts.topic, counts.kind.as_str())).collect();
-    assert_eq!(kinds, [("%RETRY%g", "delay"), ("t", "normal")], "what was delivered to the retry topic, as in Java");
+    assert_eq!(
+        kinds,
+        [("%RETRY%g", "delay"), ("t", "normal")],
+        "deliveries to the retry topic are counted, as in Java"
+    );
 }
 
 #[test]
@@ -273,14 +280,14 @@ fn send_back_waits_for_neither_flush_nor_replication() {
     bench.create_topic("t");
     bench.create_group("g");
     send(&mut bench, "t", &[("i", "WAIT\u{1}false\u{2}")], "x");
-    // It is synced, and so can be read.
+    // Let the message be flushed so that it can be read.
     bench.pass(1);
     bench.jobs_run = false;
     assert_eq!(send_back(&mut bench, "0", "0", "16").code, 0);
     assert_eq!(send_back(&mut bench, "0", "-1", "16").code, 0);
 }
 
-/// Messages in each queue of a topic that consumers read, and in all others.
+/// Returns the message count of each read queue of a topic, and the total in its other queues.
 fn message_counts(bench: &Bench, topic: &str) -> (Vec<i64>, i64) {
     let readable = bench.machine.core.metadata.topics.get(topic).unwrap().1.read_queue_nums;
     let hidden = (readable..16).map(|queue| max_offset(bench, topic, queue)).sum();
@@ -302,7 +309,7 @@ fn delayed_and_retried_messages_go_to_readable_queues() {
         send(&mut bench, "t", &[("e", queue), ("i", "DELAY\u{1}2\u{2}")], "x");
     }
     topic(&mut bench, "4");
-    // Its retry topic is there, with one queue, before the group wants four.
+    // The retry topic already exists with one queue when the group is configured for four.
     bench.machine.core.metadata.topics.get_or_create(START, "%RETRY%g", 1, false, 0);
     let group = r#"{"groupName":"g","retryQueueNums":4}"#;
     assert_eq!(bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group).code, 0);

@@ -1,4 +1,4 @@
-//! Replies: who gets them, what the replier is told, what is stored.
+//! Tests of reply messages: the push to the requester, the response to the replier, and storage.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
@@ -13,13 +13,13 @@ use crate::remoting::ConnectionId;
 
 const TOPIC: &str = "c_REPLY_TOPIC";
 
-/// A reply for client 2.
+/// Builds a reply message addressed to `client-2`.
 fn reply() -> Command {
     let properties = "REPLY_TO_CLIENT\u{1}client-2\u{2}CORRELATION_ID\u{1}7\u{2}";
     command(SEND_REPLY_MESSAGE_V2, &send_fields(TOPIC, "0", properties), "yes")
 }
 
-/// What has gone to a client since the last call.
+/// Removes and returns the most recent push of a reply to a client.
 fn take_pushed_reply(bench: &mut Bench) -> (ConnectionId, Command, Box<PendingReply>) {
     match bench.outside.pop() {
         Some(Action::PushReply { to, command, reply }) => (to, command, reply),

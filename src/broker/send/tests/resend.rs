@@ -1,4 +1,4 @@
-//! A received message that is sent again with all its properties is a new message.
+//! Tests that a received message that is sent again with all its properties is treated as a new message.
 
 use crate::broker::testing::messages::{bench, bodies, messages, property, send, wait};
 use crate::broker::testing::{Bench, send_fields};
@@ -15,7 +15,7 @@ fn forward(bench: &mut Bench, from: &str, group: &str, changes: &[(&str, &str)])
     assert_eq!(bench.ask(request::SEND_MESSAGE_V2, &fields, "again").code, 0);
 }
 
-/// Whole seconds until `u` has a message.
+/// Advances time until topic `u` has a message, and returns the whole seconds elapsed.
 fn seconds_to_arrive(bench: &mut Bench) -> Option<i64> {
     (0..12).find(|_| {
         !bodies(bench, "u").is_empty() || {
@@ -61,7 +61,8 @@ fn a_timer_that_an_acting_slave_forwards_does_not_wait_again() {
 
 #[test]
 fn a_committed_message_is_forwarded_as_an_ordinary_one() {
-    // A committed message keeps TRAN_MSG. From the same producer group, it cannot be told from a new transaction.
+    // A committed message keeps TRAN_MSG. If the same producer group sends it again, it is indistinguishable from a new
+    // transaction.
     for (from, group, expected) in [("t", "relay", "again"), ("t", "p", ""), (TRANSACTION_HALF, "relay", "")] {
         let mut bench = bench("");
         let half = prepare(&mut bench, "a", &[]);

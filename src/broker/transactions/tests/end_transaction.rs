@@ -1,4 +1,4 @@
-//! A commit or rollback stays in force in whatever state it arrives, and repeating it changes nothing.
+//! Tests that a commit or rollback is final in every transaction state, and that repeating it changes nothing.
 
 use super::{CHECK_INTERVAL, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume};
 use crate::broker::engine::event::Event;
@@ -59,7 +59,8 @@ fn a_decision_is_final_in_every_state() {
     }
 }
 
-/// The round reads the half message, and the decision arrives before or after the result, or between its own read and the result.
+/// A check round reads the half message. The decision is processed before or after the result of that read, or that
+/// result arrives while the decision's own read is in progress.
 #[test]
 fn decision_racing_with_a_check_round_is_final() {
     for (checks_max, order, (decision, opposite, expected)) in [1, 2].into_iter().flat_map(|checks_max| {
@@ -111,6 +112,6 @@ fn a_repeated_decision_is_not_confirmed_before_the_first_is_on_disk() {
     assert_eq!(bench.replies, []);
     bench.jobs_run = true;
     bench.pass(0);
-    assert_eq!(bench.replies.drain(..).map(|(_, answer)| answer.code).collect::<Vec<_>>(), [0, 0]);
+    assert_eq!(bench.replies.drain(..).map(|(_, response)| response.code).collect::<Vec<_>>(), [0, 0]);
     assert_eq!((end(&mut bench, &half, COMMIT), &*bodies(&bench, "t")), (0, "a"));
 }

@@ -1,4 +1,4 @@
-//! Transactions: ends, checks, and what a broker finds in its log.
+//! Tests of commits, rollbacks, check-backs and commit log replay.
 
 mod end_transaction;
 
@@ -28,7 +28,7 @@ pub(crate) const CHECK_INTERVAL: i64 = 30_000;
 pub(crate) const ACTING_MASTER_CONFIG: &str =
     "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
 
-/// What a producer knows of a half message.
+/// The identifiers of a half message that its producer receives.
 #[derive(Clone, Debug)]
 pub(crate) struct HalfReceipt {
     pub(crate) id: String,
@@ -36,7 +36,7 @@ pub(crate) struct HalfReceipt {
     pub(crate) physical: PhysicalOffset,
 }
 
-/// Its body is its id.
+/// Sends a half message whose body and `UNIQ_KEY` are both `id`.
 pub(crate) fn prepare(bench: &mut Bench, id: &str, extra: &[(&str, &str)]) -> HalfReceipt {
     let props =
         properties::from_pairs([("TRAN_MSG", "true"), ("UNIQ_KEY", id)].into_iter().chain(extra.iter().copied()));
@@ -76,7 +76,7 @@ pub(crate) fn resume(bench: &mut Bench, at: PhysicalOffset) -> i32 {
     bench.ask(request::RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id)], "").code
 }
 
-/// What a producer is asked within so long.
+/// Advances time by `millis` and returns the check-backs that the producer received.
 pub(crate) fn collect_checks(bench: &mut Bench, millis: i64) -> Vec<HalfReceipt> {
     bench.beat(1, "g", &[]);
     bench.pass(millis);
@@ -104,7 +104,7 @@ fn checkpoint_offset(bench: &Bench) -> Option<i64> {
     bench.machine.core.consumption.offsets.get(HALVES, GROUP, QueueId(0)).map(|offset| offset.0)
 }
 
-/// Another core on the same log, to which somebody else has added records; it begins to read at a half message.
+/// Appends `added` to the commit log and starts a new core on it, which replays from half message offset `from`.
 fn restart(bench: &mut Bench, added: Vec<NewMessage>, from: i64) {
     for message in added {
         bench
@@ -236,7 +236,7 @@ fn committed_message_counts_as_the_op_record() {
         vec![NewMessage { topic: "t".into(), sys_flag: 8, prepared_transaction_offset: b.physical, ..half }],
         0,
     );
-    assert_eq!(end(&mut bench, &c, COMMIT), 0, "it waits until the log is read");
+    assert_eq!(end(&mut bench, &c, COMMIT), 0, "the request waits for the replay");
     assert_eq!(bodies(&bench, OPERATIONS), "1,2,");
     assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "a");
 }
@@ -272,7 +272,7 @@ fn checkpoint_passes_only_durably_ended_transactions() {
     assert_eq!(checkpoint_offset(&bench), Some(1));
     restart(&mut bench, Vec::new(), 9);
     bench.pass(0);
-    assert_eq!(checkpoint_offset(&bench), Some(0), "that of a longer log goes back at once");
+    assert_eq!(checkpoint_offset(&bench), Some(0), "a checkpoint from a longer log moves back immediately");
     assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "b");
 }
 

@@ -1,19 +1,19 @@
-//! Who is in a group: what each NameServer said last, and what they say together.
+//! Polling of a broker group's members, and merging of the NameServers' responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::broker::Members;
 
-/// One NameServer asked for one group again and again (Java: `syncBrokerMemberGroup`).
+/// State of the periodic member query for one group on one NameServer (Java: `syncBrokerMemberGroup`).
 #[derive(Debug)]
 pub(super) struct MemberPoll {
     due: Duration,
     in_flight: bool,
     failing: bool,
-    /// It has answered once, or failed.
+    /// Whether at least one query has succeeded or failed.
     has_completed: bool,
-    /// The newest answer; a NameServer that fails has none.
+    /// The latest response; `None` if the latest query failed.
     response: Option<Members>,
 }
 
@@ -22,12 +22,12 @@ impl MemberPoll {
         MemberPoll { due: now, in_flight: false, failing: false, has_completed: false, response: None }
     }
 
-    /// When to ask next; none while an answer is awaited.
+    /// Returns when the next query is due, or `None` while one is in flight.
     pub fn next_due(&self) -> Option<Duration> {
         (!self.in_flight).then_some(self.due)
     }
 
-    /// Whether to ask now; an answer is awaited from then on.
+    /// Returns whether a query is due, and if so marks it as in flight.
     pub fn take_due(&mut self, period: Duration, now: Duration) -> bool {
         let is_due = !self.in_flight && self.due <= now;
         if is_due {
@@ -37,12 +37,12 @@ impl MemberPoll {
         is_due
     }
 
-    /// Something has changed: asks without waiting for the period, once more when an answer that may be older is awaited.
+    /// Makes a query due now. If one is in flight, another follows it, because its response may be stale.
     pub fn schedule_now(&mut self, now: Duration) {
         self.due = now;
     }
 
-    /// An answer, or none. Returns whether this is the first failure after a success, or at all.
+    /// Records a response, or a failure as `None`. Returns whether this is the first of a series of failures.
     pub fn complete(&mut self, response: Option<Members>) -> bool {
         let first_failure = response.is_none() && !self.failing;
         self.in_flight = false;
@@ -52,7 +52,7 @@ impl MemberPoll {
         first_failure
     }
 
-    /// Whether it has answered once, or failed.
+    /// Whether at least one query has succeeded or failed.
     pub fn has_completed(&self) -> bool {
         self.has_completed
     }
@@ -62,8 +62,8 @@ impl MemberPoll {
     }
 }
 
-/// The union, so that a member is gone only when every NameServer that answers has dropped it; `None` without any answer. Where two
-/// NameServers know one id under two addresses the first counts, until both have heard of the newer one.
+/// Merges the responses, so that a member is gone only when every responding NameServer has dropped it. Returns `None`
+/// if there is no response. If NameServers disagree on the address of an id, the first response wins.
 pub(super) fn union<'a>(responses: impl Iterator<Item = &'a Members>) -> Option<Members> {
     responses.fold(None, |union: Option<Members>, Members(members)| {
         let mut merged: BTreeMap<_, _> = union.map(|Members(known)| known).unwrap_or_default();

@@ -1,17 +1,17 @@
-//! What to send to which NameServer, and when: the pure half of the registrar.
+//! Schedule of the requests to each NameServer: the pure half of the registrar.
 //!
 //! ```text
 //! per NameServer and broker:   unknown --register ok--> registered --period--> register or query (322), again
 //!                                 ^  \-- failed: 1 s, 2 s, .. 5 s --/    |  topics changed: at once
 //!                                 +------- connection lost ----------+   |  removed: unregister, forget
 //!
-//! with enableSlaveActingMaster, beside it: heartbeats where it was registered; who is in the group (`members`), also
-//!                                          while the broker is joining and not to be registered yet
+//! with enableSlaveActingMaster: heartbeats to the NameServers where the broker is registered, and member
+//!                               queries (`members`), which also run while the broker is pre-online
 //! ```
 //!
-//! At most one request of each of the three kinds is under way per NameServer and broker ([`enrolment`]); what changes meanwhile
-//! is sent when it has ended, so changes of many topics join into few registrations, and a NameServer that hangs delays nobody
-//! but itself.
+//! At most one request of each of the three kinds is in flight per NameServer and broker (see `state`). Changes made
+//! meanwhile are sent when it completes, so many topic changes are coalesced into few registrations, and a hanging
+//! NameServer delays no other.
 
 mod members;
 mod state;
@@ -26,12 +26,12 @@ use super::{DuplicateMaster, Membership, NameServerStatus, Registration};
 use crate::broker::{Members, Upstream};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 
-/// Both clocks.
+/// The current time on both clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Timestamps {
-    /// For waiting.
+    /// Used for scheduling.
     pub monotonic: Duration,
-    /// For people.
+    /// Used for status reports.
     pub wall: Millis,
 }
 
@@ -56,7 +56,7 @@ impl RegistrationPayload {
     }
 }
 
-/// What is asked for.
+/// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CallKind {
     /// REGISTER_BROKER 103.
@@ -74,28 +74,28 @@ pub(super) enum CallKind {
 /// How a request ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// 103 or 104 went well, a heartbeat was sent.
+    /// A register (103) or unregister (104) request succeeded, or a heartbeat was sent.
     Done,
-    /// 103 of a slave went well, and this is its master.
+    /// A slave's registration (103) succeeded and returned its master.
     Master(Upstream),
-    /// 322: the NameServer has other topics, or none.
+    /// Result of a version query (322): whether the NameServer's topics differ or are missing.
     Changed(bool),
-    /// 901 or 105: who is in the group.
+    /// The group's members, from request 901 or 105.
     Members(Members),
-    /// The NameServer answered with an error.
+    /// The NameServer responded with an error.
     Refused(String),
-    /// 103: another master of the name lives, and is served.
+    /// The registration (103) was refused because another master with this broker name is alive.
     DuplicateMaster(DuplicateMaster),
-    /// No answer.
+    /// No response arrived.
     Unreachable(String),
 }
 
-/// What the log should know.
+/// A change of state that should be logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LogEvent {
-    /// Registered where it was not before.
+    /// The broker is newly registered with a NameServer.
     Registered,
-    /// The first failure after a success, or at all.
+    /// The first of a series of failures.
     Failed(String),
 }
 
@@ -104,11 +104,11 @@ pub(super) enum LogEvent {
 pub(super) struct RegistrationPlan {
     servers: BTreeMap<String, NameServerEntry>,
     brokers: BTreeMap<BrokerIdentity, BrokerEntry>,
-    /// What NameServers said last about the masters of slaves; kept when a master goes.
+    /// Each slave's master as last reported by a NameServer; kept when the master goes away.
     masters: BTreeMap<BrokerIdentity, Upstream>,
-    /// Who is in the groups, as the NameServers that answer say together; kept while none answers.
+    /// Each broker's group members, merged from the responding NameServers; kept while none responds.
     members: BTreeMap<BrokerIdentity, Members>,
-    /// Masters that a NameServer refused because another one of their name lives.
+    /// Masters that a NameServer refused because another master with their name is alive.
     duplicates: BTreeMap<BrokerIdentity, DuplicateMaster>,
     /// Counts updates of all brokers, so that a broker which comes back never repeats a revision.
     updates: u64,
@@ -117,9 +117,9 @@ pub(super) struct RegistrationPlan {
 #[derive(Debug)]
 struct BrokerEntry {
     payload: Arc<RegistrationPayload>,
-    /// Which update this is, to know whether a NameServer has it.
+    /// The number of this update, used to check whether a NameServer has received it.
     revision: u64,
-    /// A slave without a link to its master: what NameServers said of that may be old.
+    /// Whether this is a slave without a link to its master, whose known address may be stale.
     seeks_master: bool,
 }
 
@@ -128,7 +128,7 @@ impl BrokerEntry {
         self.payload.registration.group.as_ref()
     }
 
-    /// How often it asks who else has its name, if at all.
+    /// Returns the interval of member queries, or `None` if the broker makes none.
     fn member_poll_interval(&self) -> Option<Duration> {
         let registration = &self.payload.registration;
         let group = registration.group.as_ref().map(|group| group.member_period);
@@ -146,7 +146,7 @@ struct NameServerEntry {
     health: Health,
 }
 
-/// How a NameServer is doing.
+/// The results of recent requests to a NameServer.
 #[derive(Debug, Default)]
 struct Health {
     reachable: Option<bool>,
@@ -157,7 +157,7 @@ struct Health {
 impl Health {
     fn apply(&mut self, kind: CallKind, outcome: &Outcome, now: Millis) {
         match outcome {
-            // Sent, which says nothing about the other side.
+            // A heartbeat is oneway, so sending it proves nothing about the NameServer.
             Outcome::Done if kind == CallKind::Heartbeat => {}
             Outcome::Done | Outcome::Master(_) | Outcome::Changed(_) | Outcome::Members(_) => {
                 self.reachable = Some(true);
@@ -176,7 +176,7 @@ impl Health {
 }
 
 impl RegistrationPlan {
-    /// A broker came or its topics changed; returns the revision to wait for.
+    /// Adds a broker or updates its registration. Returns the revision to wait for.
     pub fn update(&mut self, registration: Registration, now: Timestamps) -> u64 {
         let identity = registration.identity.clone();
         let payload = Arc::new(RegistrationPayload { registration, body: OnceLock::new() });
@@ -184,7 +184,7 @@ impl RegistrationPlan {
         let revision = self.updates;
         let seeks_master = self.brokers.get(&identity).is_some_and(|known| known.seeks_master);
         let broker = BrokerEntry { payload, revision, seeks_master };
-        // Whoever joins must not be found: what was registered before goes first.
+        // A pre-online broker must not appear in routes, so a pending unregistration stays pending.
         let joining = broker.is_joining();
         self.brokers.insert(identity.clone(), broker);
         for server in self.servers.values_mut() {
@@ -195,7 +195,7 @@ impl RegistrationPlan {
         revision
     }
 
-    /// A broker goes: it is unregistered wherever it may be registered.
+    /// Removes a broker and unregisters it wherever it may be registered.
     pub fn remove(&mut self, identity: &BrokerIdentity) {
         let Some(broker) = self.brokers.remove(identity) else { return };
         self.masters.remove(identity);
@@ -211,7 +211,8 @@ impl RegistrationPlan {
         }
     }
 
-    /// Replaces the list of NameServers. Those that are dropped are not told: they may be the same machines under new names.
+    /// Replaces the list of NameServers. Brokers are not unregistered from dropped ones, which may be the same machines
+    /// under new names.
     pub fn set_name_servers(&mut self, list: &[String], now: Timestamps) {
         self.servers.retain(|address, _| list.contains(address));
         for address in list {
@@ -225,7 +226,7 @@ impl RegistrationPlan {
         }
     }
 
-    /// A slave has lost its master, or found it: while it seeks, each NameServer is asked again and again where that is.
+    /// Sets whether a slave has lost its master. While it has, every NameServer is polled for the master's address.
     pub fn seek_master(&mut self, identity: &BrokerIdentity, seeks_master: bool, now: Timestamps) {
         let Some(broker) = self.brokers.get_mut(identity) else { return };
         broker.seeks_master = seeks_master;
@@ -233,7 +234,7 @@ impl RegistrationPlan {
         states.filter(|_| seeks_master).for_each(|state| state.schedule_now(now.monotonic));
     }
 
-    /// Somebody came to or left this broker's group: every NameServer is asked at once.
+    /// Queries every NameServer immediately, because a member has joined or left this broker's group.
     pub fn ask_members(&mut self, identity: &BrokerIdentity, now: Timestamps) {
         for server in self.servers.values_mut() {
             if let Some(state) = server.states.get_mut(identity) {
@@ -243,18 +244,19 @@ impl RegistrationPlan {
         }
     }
 
-    /// A NameServer closed its connection and has thereby forgotten all brokers registered over it.
+    /// Records that the connection to a NameServer closed, which makes it drop all brokers registered over that
+    /// connection.
     pub fn connection_lost(&mut self, server: &str, now: Timestamps) {
         let Some(server) = self.servers.get_mut(server) else { return };
         server.health.reachable = Some(false);
         for state in server.states.values_mut() {
             state.on_connection_lost(now.monotonic);
         }
-        // Nothing is registered any more, so nobody has to be unregistered either.
+        // The NameServer has dropped all brokers, so pending unregistrations are unnecessary.
         server.states.retain(|_, state| state.pending_unregister.is_none() || state.in_flight.is_some());
     }
 
-    /// What is to be sent now. Each call is under way until [`RegistrationPlan::complete`].
+    /// Returns the calls to send now. Each stays in flight until [`RegistrationPlan::complete`].
     pub fn take_due_calls(&mut self, now: Timestamps) -> Vec<Call> {
         let mut calls = Vec::new();
         for (address, server) in &mut self.servers {
@@ -271,7 +273,7 @@ impl RegistrationPlan {
         calls
     }
 
-    /// When to call [`RegistrationPlan::take_due_calls`] again, if nothing happens before.
+    /// Returns when to call [`RegistrationPlan::take_due_calls`] again if no event occurs earlier.
     pub fn next_due(&self) -> Option<Duration> {
         let earliest_due = |server: &NameServerEntry| {
             let states = server.states.iter();
@@ -280,7 +282,7 @@ impl RegistrationPlan {
         self.servers.values().filter_map(earliest_due).min()
     }
 
-    /// A call ended. Calls to NameServers that were dropped meanwhile count for nothing.
+    /// Records the outcome of a call. Calls to NameServers that were removed meanwhile are ignored.
     pub fn complete(
         &mut self,
         server: &str,
@@ -294,7 +296,7 @@ impl RegistrationPlan {
         let revision = state.complete(kind)?;
         server.health.apply(kind, &outcome, now.wall);
         match kind {
-            // Leaving is one try: whatever came of it, a NameServer forgets a silent broker by itself.
+            // Unregistration is tried only once, because a NameServer expires a silent broker anyway.
             CallKind::Unregister if self.brokers.contains_key(identity) => {
                 *state = RegistrationState::new(now.monotonic);
                 return None;
@@ -313,7 +315,7 @@ impl RegistrationPlan {
                 };
                 let first_failure = state.member_poll.complete(response);
                 self.merge_members(identity);
-                // NameServers before 5.0 do not know the question, and only a group needs its answer.
+                // NameServers before 5.0 do not support the query, and only an acting-master group depends on it.
                 let should_log =
                     first_failure && self.brokers.get(identity).is_some_and(|broker| broker.group().is_some());
                 return error.filter(|_| should_log).map(LogEvent::Failed);
@@ -344,7 +346,8 @@ impl RegistrationPlan {
         }
     }
 
-    /// What the NameServers say of a broker's group, together. Nothing before each has answered or failed: one that has just started knows nobody.
+    /// Merges the NameServers' member lists for a broker's group. The first result waits until each has responded or
+    /// failed, because a NameServer that has just started knows no members.
     fn merge_members(&mut self, identity: &BrokerIdentity) {
         if !self.brokers.contains_key(identity) {
             return;
@@ -358,8 +361,8 @@ impl RegistrationPlan {
         }
     }
 
-    /// Whether every NameServer that can be reached has this revision of the broker and has said who else there is, if it was asked, or is known
-    /// to have failed.
+    /// Whether each NameServer has either failed, or has this revision of the broker and has completed the member query
+    /// (if any).
     pub fn is_settled(&self, identity: &BrokerIdentity, revision: u64) -> bool {
         let polls_members = self.brokers.get(identity).is_some_and(|broker| broker.member_poll_interval().is_some());
         self.servers.values().all(|server| {
@@ -378,7 +381,7 @@ impl RegistrationPlan {
             .any(|server| server.states.get(identity).is_some_and(|state| state.pending_unregister.is_some()))
     }
 
-    /// Gives up unregistering: the time for it is over.
+    /// Abandons the pending unregistrations of a broker after their timeout.
     pub fn abandon_unregister(&mut self, identity: &BrokerIdentity) {
         for server in self.servers.values_mut() {
             if server.states.get(identity).is_some_and(|state| state.pending_unregister.is_some()) {
@@ -387,27 +390,26 @@ impl RegistrationPlan {
         }
     }
 
-    /// The newest answers that named the master of a slave.
+    /// Returns the most recently reported master of each slave.
     pub fn masters(&self) -> &BTreeMap<BrokerIdentity, Upstream> {
         &self.masters
     }
 
-    /// Masters whose place another one has, until they are removed.
+    /// Returns the masters that were refused as duplicates. An entry stays until its broker is removed.
     pub fn duplicates(&self) -> &BTreeMap<BrokerIdentity, DuplicateMaster> {
         &self.duplicates
     }
 
-    /// Who is in the groups of brokers with `enableSlaveActingMaster`.
+    /// Returns the group members of each broker that queries them.
     pub fn members(&self) -> &BTreeMap<BrokerIdentity, Members> {
         &self.members
     }
 
-    /// All brokers.
     pub fn brokers(&self) -> Vec<BrokerIdentity> {
         self.brokers.keys().cloned().collect()
     }
 
-    /// How each NameServer is doing, for /readyz and the table printed at start.
+    /// Returns the status of each NameServer, for /readyz and the table printed at startup.
     pub fn status(&self) -> Vec<NameServerStatus> {
         let status = |(address, server): (&String, &NameServerEntry)| NameServerStatus {
             address: address.clone(),

@@ -1,12 +1,13 @@
-//! How one broker stands with one NameServer. Three kinds of requests, none of which waits for another:
+//! Registration state of one broker at one NameServer. There are three independent kinds of requests:
 //!
 //! ```text
-//! registered or not:  register, query, unregister     one under way
-//! signs of life:      heartbeat                       one under way: sent, or waiting for a connection
-//! who else is there:  members                         one under way
+//! registration:  register, query, unregister     at most one in flight
+//! liveness:      heartbeat                       at most one being sent or waiting for a connection
+//! membership:    members                         at most one in flight
 //! ```
 //!
-//! So a registration that hangs at a slow NameServer costs no heartbeat, and the broker is not dropped meanwhile.
+//! A registration that hangs at a slow NameServer therefore delays no heartbeat, and the broker does not expire
+//! meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,34 +17,36 @@ use super::{BrokerEntry, CallKind, Outcome, RegistrationPayload};
 use crate::cluster::registration::Membership;
 use crate::protocol::ids::BrokerId;
 
-/// First pause after a failure.
+/// Delay after the first failure.
 const RETRY_MIN: Duration = Duration::from_secs(1);
-/// Longest pause between two tries; Java waits for its next period, 30 s.
+/// Maximum delay between retries; Java waits for its next period, 30 s.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Bounds of `registerNameServerPeriod` (`BrokerController.startRegisterService`).
 const PERIOD_MIN: Duration = Duration::from_secs(10);
 const PERIOD_MAX: Duration = Duration::from_secs(60);
-/// A slave that does not reach its master, or whose NameServer knows none, asks it again after this long; Java waits for its next period.
+/// Interval at which a slave registers again while it cannot reach its master or the NameServer knows none. Java waits
+/// for its next period.
 const MASTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct RegistrationState {
-    /// The revision it has; `None` when it has none that we know of.
+    /// The revision that the NameServer is known to have, if any.
     pub registered_revision: Option<u64>,
-    /// It took a registration over the connection of today, and may have kept it even if a later one failed.
+    /// Whether the NameServer accepted a registration on the current connection. It may still hold it even if a later
+    /// one failed.
     pub maybe_registered: bool,
-    /// Which registration, query or unregistration is under way, with the revision it carries.
+    /// The registration, query or unregistration in flight, with the revision that it carries.
     pub in_flight: Option<(CallKind, u64)>,
     /// When to register or query next.
     pub due: Duration,
     pub failures: u32,
-    /// The broker is leaving; what to unregister.
+    /// The registration to remove, if the broker is leaving.
     pub pending_unregister: Option<Arc<RegistrationPayload>>,
-    /// Who is in the broker's group.
+    /// State of the periodic query for the group's members.
     pub member_poll: MemberPoll,
     heartbeat_due: Duration,
     heartbeat_in_flight: bool,
-    /// It is a slave, and this NameServer knows no master of its name.
+    /// Whether the broker is a slave for which this NameServer knows no master.
     master_unknown: bool,
 }
 
@@ -63,21 +66,22 @@ impl RegistrationState {
         }
     }
 
-    /// The NameServer has forgotten the broker with its connection.
+    /// Resets the state, because the NameServer drops a broker when its connection closes.
     pub fn on_connection_lost(&mut self, now: Duration) {
         self.registered_revision = None;
         self.maybe_registered = false;
         self.schedule_now(now);
     }
 
-    /// Registers or queries now; a NameServer that fails keeps its pause: a busy broker must not turn it into a storm.
+    /// Makes the next registration or query due now. A failing NameServer keeps its backoff, so that a busy broker
+    /// cannot cause a retry storm.
     pub fn schedule_now(&mut self, now: Duration) {
         if self.failures == 0 {
             self.due = now;
         }
     }
 
-    /// What is to be sent now; each is under way until it has ended. `broker` is `None` when it was removed.
+    /// Returns the calls to send now and marks them as in flight. `broker` is `None` if it was removed.
     pub fn take_due(&mut self, broker: Option<&BrokerEntry>, now: Duration) -> impl Iterator<Item = CallKind> + use<> {
         let call = self.next_call(broker, now);
         if let Some(kind) = call {
@@ -104,7 +108,7 @@ impl RegistrationState {
         }
         let broker = broker.filter(|broker| !broker.is_joining() && self.due <= now)?;
         let current = self.registered_revision == Some(broker.revision);
-        // Only a registration is answered with the master.
+        // Only the response to a registration contains the master's address.
         let query_first = !broker.payload.registration.force && !self.master_unknown && !broker.seeks_master;
         Some(if current && query_first { CallKind::Query } else { CallKind::Register })
     }
@@ -114,7 +118,7 @@ impl RegistrationState {
             .then_some(self.heartbeat_due)
     }
 
-    /// When something is due next, if nothing happens before.
+    /// Returns when the next call is due.
     pub fn next_due(&self, broker: &BrokerEntry) -> Option<Duration> {
         let group = broker.group();
         let call = (self.in_flight.is_none() && !broker.is_joining()).then_some(self.due);
@@ -123,7 +127,8 @@ impl RegistrationState {
         [call, heartbeat, member_query].into_iter().flatten().min()
     }
 
-    /// A request has ended; the revision it carried, 0 for those that carry none. `None` when it was not under way.
+    /// Marks a request as completed and returns its revision (0 for kinds without one). Returns `None` if it was not in
+    /// flight.
     pub fn complete(&mut self, kind: CallKind) -> Option<u64> {
         match kind {
             CallKind::Heartbeat => std::mem::take(&mut self.heartbeat_in_flight).then_some(0),
@@ -134,7 +139,7 @@ impl RegistrationState {
         }
     }
 
-    /// What came of a registration, a query or a heartbeat.
+    /// Applies the outcome of a registration, query or heartbeat.
     pub fn apply(&mut self, kind: CallKind, revision: u64, outcome: &Outcome, broker: &BrokerEntry, now: Duration) {
         if kind == CallKind::Register {
             let is_slave = broker.payload.registration.id != BrokerId::MASTER;

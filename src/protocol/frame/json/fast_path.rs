@@ -1,7 +1,7 @@
-//! Headers as stock clients write them, in one pass over their bytes.
+//! Single-pass parser for JSON headers in the form that stock clients write.
 //!
-//! Known keys in any order, whole numbers, texts, `extFields` an object of texts, no spaces. `None` for anything else, right or
-//! wrong: what a hot request costs is decided here, what is an error is decided by the tolerant reader.
+//! It accepts known keys in any order, integers, strings, `extFields` as an object of strings, and no whitespace. For
+//! anything else, valid or not, it returns `None`, and the tolerant parser decides whether the header is an error.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use crate::protocol::codes::language;
 use crate::protocol::command::{Command, ExtFields};
 use crate::protocol::scan;
 
-/// Fields of a send with some room.
+/// Initial field capacity: enough for a send request, with some to spare.
 const EXPECTED_FIELDS: usize = 16;
 
 pub(super) fn decode(header: &[u8]) -> Option<Command> {
@@ -53,7 +53,7 @@ pub(super) fn decode(header: &[u8]) -> Option<Command> {
 
 struct Cursor<'h> {
     text: &'h str,
-    /// What is read next.
+    /// The index of the next byte to read.
     position: usize,
 }
 
@@ -93,14 +93,15 @@ impl<'h> Cursor<'h> {
             self.position += 1;
         }
         let digits = self.position - start;
-        // JSON knows no leading zeros, and -0 is not a whole number to it.
+        // JSON forbids leading zeros, and the tolerant parser does not read -0 as an integer.
         if digits == 0 || self.text.as_bytes()[start] == b'0' && (digits > 1 || is_negative) {
             return None;
         }
         i32::try_from(if is_negative { -number } else { number }).ok()
     }
 
-    /// Where a text without an escape stands. Most names and many values of a send have one letter, which is seen at a glance.
+    /// Consumes a string without escapes and returns its range. One-character strings have a shortcut, because most
+    /// names and many values of a send request are that short.
     #[inline(always)]
     fn simple_string(&mut self) -> Option<Range<usize>> {
         if let Some([b'"', b'0'..=b'9' | b'a'..=b'z', b'"']) = self.text.as_bytes()[self.position..].first_chunk() {
@@ -117,7 +118,7 @@ impl<'h> Cursor<'h> {
         Some(text)
     }
 
-    /// Bytes up to a quote, an escape or what may not be in a text.
+    /// Consumes the bytes up to the next quote, backslash or control character.
     #[inline(always)]
     fn literal_run(&mut self) -> Option<Range<usize>> {
         let start = self.position;
@@ -125,7 +126,7 @@ impl<'h> Cursor<'h> {
         Some(start..self.position)
     }
 
-    /// The rest of a text, without its escapes.
+    /// Consumes the rest of a string and appends it to `out`, unescaped.
     fn unescape(&mut self, out: &mut String) -> Option<()> {
         loop {
             let run = self.literal_run()?;
@@ -138,13 +139,13 @@ impl<'h> Cursor<'h> {
         }
     }
 
-    /// The character that stands behind a backslash.
+    /// Decodes the escape sequence that follows a backslash.
     fn escaped_char(&mut self) -> Option<char> {
         let hex = |digit: u8| char::from(digit).to_digit(16);
         let (character, length) = match self.text.as_bytes().get(self.position..)? {
-            // So the separators of properties are written.
+            // Shortcut for the escapes that encode the property separators.
             [b'u', b'0', b'0', b'0', digit @ b'0'..=b'9', ..] => (char::from(digit - b'0'), 5),
-            // Half of a surrogate pair is no character; the other reader puts the halves together.
+            // A surrogate is not a `char`, so surrogate pairs fall back to the tolerant parser.
             [b'u', a, b, c, d, ..] => (char::from_u32(hex(*a)? << 12 | hex(*b)? << 8 | hex(*c)? << 4 | hex(*d)?)?, 5),
             [b'n', ..] => ('\n', 1),
             [b't', ..] => ('\t', 1),
@@ -179,7 +180,8 @@ impl<'h> Cursor<'h> {
         }
     }
 
-    /// Where the value stands in the text of the fields: as in the header, or behind it when it holds escapes.
+    /// Consumes a field value and returns its range in the text of `ext`. A value with escapes is unescaped and
+    /// appended to that text.
     fn value(&mut self, ext: &mut ExtFields) -> Option<Range<usize>> {
         let start = self.position;
         if let Some(range) = self.simple_string() {
@@ -193,7 +195,7 @@ impl<'h> Cursor<'h> {
     }
 }
 
-/// Marks what ends a run of characters that mean themselves: a quote, a backslash or a control character.
+/// Flags the bytes that end a run of literal characters: quotes, backslashes and control characters.
 #[inline]
 fn special_byte_mask(word: u64) -> u64 {
     scan::mask_below(word, 0x20) | scan::mask_equal(word, b'"') | scan::mask_equal(word, b'\\')

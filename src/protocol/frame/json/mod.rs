@@ -1,12 +1,13 @@
-//! The JSON header, read straight into a [`Command`] and written by hand in Java's (alphabetical) order.
+//! The JSON header. It is parsed directly into a [`Command`] and written by hand in Java's (alphabetical) key order.
 //!
 //! ```text
-//! header -> plain: what stock clients send, one pass -> Command
-//!             | anything else                            ^
-//!             +-> tolerant: all that Java reads ---------+-> or the error
+//! header -> fast_path: the form that stock clients send -> Command
+//!             | anything else                                ^
+//!             +-> tolerant: everything that Java accepts ----+-> or an error
 //! ```
 //!
-//! Invariant: where the plain reader gives a command, the tolerant one gives the same (a property test).
+//! Invariant, checked by a property test: whenever the fast path returns a command, the tolerant parser returns the
+//! same one.
 
 mod fast_path;
 mod tolerant;
@@ -21,14 +22,15 @@ pub(super) fn decode(header: &[u8]) -> Result<Command, FrameError> {
     fast_path::decode(header).map_or_else(|| tolerant::decode(header), Ok)
 }
 
-/// Bytes of a header without fields and remark, and of the quotes, colon and comma of a field.
+/// Upper bound on the size of a header without fields and remark. The next constant is the size of one field's quotes,
+/// colon and comma.
 const HEADER_OVERHEAD_BYTES: usize = 192;
 const FIELD_OVERHEAD_BYTES: usize = 6;
 
-/// Keys in alphabetical order, as fastjson writes them; `extFields` and `remark` are left out when there is nothing in them.
+/// Writes the keys in alphabetical order, as fastjson does. Empty `extFields` and an absent `remark` are omitted.
 ///
-/// Nearly always no character needs an escape. One look at all of them says so, and then the header is written in one stretch
-/// of known length, without asking for room at every piece.
+/// Usually no character needs escaping. One scan confirms that, and the header is then written into a presized buffer
+/// without a capacity check for each piece.
 pub(super) fn encode(command: &Command, out: &mut BytesMut) {
     let (text, remark) = (command.ext.text(), command.remark.as_deref().unwrap_or_default());
     if any_needs_escape(text.as_bytes()) || any_needs_escape(remark.as_bytes()) {
@@ -79,12 +81,12 @@ fn needs_escape(byte: u8) -> bool {
     (byte == b'"') | (byte == b'\\') | (byte < 0x20)
 }
 
-/// Looks at all bytes instead of stopping at the first: so the compiler compares many at once.
+/// Scans all bytes instead of stopping at the first match, so that the compiler can vectorize the loop.
 fn any_needs_escape(text: &[u8]) -> bool {
     text.iter().fold(false, |found, byte| found | needs_escape(*byte))
 }
 
-/// The inside of a JSON string; runs without a character to escape are copied whole.
+/// Writes the contents of a JSON string with escapes. Runs that need no escaping are copied in one piece.
 fn write_escaped(out: &mut BytesMut, text: &str) {
     let bytes = text.as_bytes();
     let mut copied = 0;
@@ -117,7 +119,7 @@ mod tests {
 
     use super::*;
 
-    /// Both readers; whether the plain one took it.
+    /// Asserts that both parsers agree, and returns whether the fast path accepted the header.
     fn check(header: &[u8]) -> bool {
         match fast_path::decode(header) {
             Some(command) => {
@@ -161,7 +163,7 @@ mod tests {
         assert!(!check(b"{\"remark\":\"\xff\"}"));
     }
 
-    /// The room for a header without escapes is reckoned, not asked for.
+    /// The buffer for a header without escapes is presized and cannot grow, so the estimate must cover the worst case.
     #[test]
     fn the_longest_numbers_and_names_fit() {
         let longest = (0..=u8::MAX).max_by_key(|number| language::name(*number).len());

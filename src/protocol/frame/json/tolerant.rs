@@ -1,5 +1,6 @@
-//! Every header Java reads: unknown keys are skipped, nulls are absent, field values may be numbers or booleans, the language may be a
-//! name or a number. No document tree is built; nesting is bounded by serde_json (128).
+//! Fallback parser that accepts every JSON header that Java accepts. Unknown keys are skipped, nulls count as absent,
+//! field values may be numbers or booleans, and the language may be a name or a number. No document tree is built;
+//! serde_json limits nesting to 128.
 
 use std::fmt;
 
@@ -142,7 +143,7 @@ impl<'de> Visitor<'de> for ExtSeed<'_> {
     }
 }
 
-/// Opens a field with its name; the value seed fills or drops it.
+/// Starts a field with its name. `ValueSeed` then completes or drops the field.
 struct NameSeed<'e>(&'e mut ExtFields);
 
 impl<'de> DeserializeSeed<'de> for NameSeed<'_> {

@@ -1,4 +1,4 @@
-//! Brokers that run: their NameServer, their processes, their files.
+//! The brokers of a benchmark run, with their NameServer, processes and files.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -16,13 +16,14 @@ use crate::protocol::json;
 use crate::remoting::{Client, Limits, Transport};
 use crate::tools::bench::{Error, deployment};
 
-/// Java's container takes half a minute for eight brokers on two cores, and more when they recover.
+/// The Java container takes half a minute to start eight brokers on two cores, and longer when they run recovery.
 const READY_TIMEOUT: Duration = Duration::from_secs(240);
-/// Java's container takes more than a minute to stop eight brokers; who needs longer is killed.
+/// The Java container takes more than a minute to stop eight brokers. A process that exceeds this timeout is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Log files grow file by file; smaller ones leave more space on the disk. The same for all.
+/// Commit log file size for all deployments. The log is allocated one file at a time, so smaller files use less disk
+/// space.
 const FILE_SIZE_CONF: &str = "mappedFileSizeCommitLog=268435456\n";
 
 /// How brokers are deployed.
@@ -47,12 +48,13 @@ impl DeploymentKind {
     }
 }
 
-/// Claimed once and used by one deployment after the other: a claim holds files, and takes ports from whoever else looks for some.
+/// Ports that are claimed once and reused by successive deployments, because each claim keeps files open and makes the
+/// ports unavailable to other processes.
 #[derive(Default)]
 pub(super) struct Ports(RefCell<Vec<u16>>);
 
 impl Ports {
-    /// The port of a number, with those beside it that a broker takes too.
+    /// Returns the port with the given index. Claiming it also claims the adjacent ports that a broker uses.
     fn get(&self, number: usize) -> Result<u16, Error> {
         let mut ports = self.0.borrow_mut();
         while ports.len() <= number {
@@ -62,30 +64,30 @@ impl Ports {
     }
 }
 
-/// What is started.
+/// A description of the deployment to start.
 pub(super) struct Plan<'a> {
     pub(super) kind: DeploymentKind,
     pub(super) brokers: usize,
-    /// This program.
+    /// Path of the current executable.
     pub(super) program: &'a Path,
     pub(super) class_path: Option<&'a str>,
     pub(super) ports: &'a Ports,
 }
 
-/// Running brokers. The processes end before their folder goes.
+/// Running brokers. On drop, the processes end before their directory is removed.
 pub(super) struct Brokers {
     env: Env,
     pub(super) namesrv: String,
-    /// Of one broker each, `broker-0` first.
+    /// The address of each broker, `broker-0` first.
     pub(super) addresses: Vec<String>,
     namesrv_program: ChildProcess,
     servers: Vec<Server>,
-    /// From the start of the first process to the last broker's registration.
+    /// Time from the start of the first process to the registration of the last broker.
     pub(super) startup_time: Duration,
     _dir: TemporaryDir,
 }
 
-/// One process with its brokers, which may be started again.
+/// A server process that hosts brokers and can be restarted.
 struct Server {
     program: ChildProcess,
     command: Command,
@@ -94,7 +96,7 @@ struct Server {
 }
 
 impl Brokers {
-    /// Returns when the NameServer knows all of them.
+    /// Starts the deployment and waits until all brokers have registered with the NameServer.
     pub(super) async fn start(env: &Env, plan: &Plan<'_>) -> Result<Brokers, Error> {
         let dir = TemporaryDir::new("mqcontainer-bench").map_err(Error::Start)?;
         let path = dir.path().to_owned();
@@ -125,7 +127,7 @@ impl Brokers {
             addresses.push(format!("127.0.0.1:{port}"));
         }
         let brokers_per_process = if plan.kind == DeploymentKind::ProcessEach { 1 } else { plan.brokers };
-        // The NameServer is there before the time begins.
+        // Wait for the NameServer first, so that its startup is not part of `startup_time`.
         let mut brokers = Brokers {
             env: env.clone(),
             namesrv,
@@ -164,7 +166,7 @@ impl Brokers {
         self.servers.iter().map(|server| server.program.pid()).collect()
     }
 
-    /// Ends the first process as a crash does and starts it again at once; returns how many brokers it had.
+    /// Kills the first process and restarts it immediately. Returns the number of brokers that it hosts.
     pub(super) fn crash(&mut self) -> Result<usize, Error> {
         let Some(server) = self.servers.first_mut() else { return Ok(0) };
         server.program.kill();
@@ -172,7 +174,7 @@ impl Brokers {
         Ok(server.brokers)
     }
 
-    /// Ends the processes as an operator does.
+    /// Shuts the processes down gracefully.
     pub(super) async fn stop(mut self) {
         self.servers.iter().for_each(|server| server.program.terminate());
         let started_at = self.env.clock.monotonic();
@@ -183,7 +185,7 @@ impl Brokers {
         }
     }
 
-    /// Until the NameServer knows so many.
+    /// Waits until the given number of brokers have registered with the NameServer.
     async fn wait_for_registration(&mut self, brokers: usize) -> Result<(), Error> {
         let started_at = self.env.clock.monotonic();
         while self.registered_count().await.is_none_or(|known| known < brokers) {
@@ -193,7 +195,7 @@ impl Brokers {
             {
                 let output = program.output();
                 let last = output.lines().rev().take(3).collect::<Vec<_>>().join("; ");
-                return Err(Error::Start(std::io::Error::other(format!("a server has ended: {last}"))));
+                return Err(Error::Start(std::io::Error::other(format!("a server has exited: {last}"))));
             }
             if self.env.clock.monotonic().saturating_sub(started_at) >= READY_TIMEOUT {
                 let text = format!("not all of {brokers} brokers are registered after {READY_TIMEOUT:?}");
@@ -204,7 +206,7 @@ impl Brokers {
         Ok(())
     }
 
-    /// Brokers that the NameServer knows; `None` while it does not answer.
+    /// Returns the number of registered brokers, or `None` if the NameServer does not respond.
     async fn registered_count(&self) -> Option<usize> {
         let command = Request { code: request::GET_BROKER_CLUSTER_INFO, ..Request::default() };
         let response = call_once(&self.env, &self.namesrv, command).await?;
@@ -213,7 +215,7 @@ impl Brokers {
     }
 }
 
-/// One request over a connection of its own: a client that failed to connect would wait before it tries again.
+/// Sends one request with a new client, because a reused client would back off after a failed connection attempt.
 pub(super) async fn call_once(env: &Env, address: &str, command: Request) -> Option<Request> {
     let tasks = env.tasks.child();
     let client = Client::new(&"bench".into(), &Transport::new(Limits::default()), Arc::clone(&env.clock), &tasks, None);
@@ -236,13 +238,13 @@ fn write_file(env: &Env, dir: &Path, name: &str, text: &str) -> Result<PathBuf, 
     Ok(path)
 }
 
-/// Of an installation as it is published: all jars are in `lib`.
+/// Returns the class path of a standard RocketMQ distribution, which has all its jars in `lib`.
 pub(super) fn java_class_path(env: &Env, dir: &Path) -> Result<String, Error> {
     let lib = std::path::absolute(dir).map_err(Error::Start)?.join("lib");
     let jars = env.disk.list(&lib).map_err(Error::Start)?;
     let has_container = jars.iter().any(|jar| jar.name.starts_with("rocketmq-container-5"));
     if !has_container {
-        let text = "has no lib/rocketmq-container-5*.jar: it is to be the folder of an installation of RocketMQ 5";
+        let text = "has no lib/rocketmq-container-5*.jar: expected the directory of a RocketMQ 5 installation";
         return Err(Error::Arguments(format!("--java {}: {text}", dir.display())));
     }
     Ok(format!("{}/*", lib.display()))

@@ -1,15 +1,15 @@
-//! The picture: CPU and p99 over growing loads and growing numbers of brokers.
+//! Chart of CPU, p99 latency and memory over increasing loads and broker counts.
 
 use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, Report, Step};
 use crate::tools::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel, ORANGE};
 
-/// Loads in the first row, numbers of brokers in the second.
+/// Renders the chart, with loads in the first row and broker counts in the second.
 pub(super) fn svg(report: &Report) -> String {
     let kinds = report.kinds();
     let (load, number) = (|step| matches!(step, Step::Rate(_) | Step::Full), |step| matches!(step, Step::Hosts(_)));
     let panels = vec![
-        line_panel(report, &kinds, load, (BenchMetric::CpuUsPerMessage, "CPU of a message by messages/s", "us")),
+        line_panel(report, &kinds, load, (BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us")),
         line_panel(report, &kinds, load, (BenchMetric::P99Ms, "p99 by messages/s", "ms")),
         line_panel(
             report,
@@ -19,12 +19,7 @@ pub(super) fn svg(report: &Report) -> String {
         ),
         line_panel(report, &kinds, number, (BenchMetric::Cores, "CPU by number of brokers", "cores")),
         line_panel(report, &kinds, number, (BenchMetric::P99Ms, "p99 by number of brokers", "ms")),
-        line_panel(
-            report,
-            &kinds,
-            number,
-            (BenchMetric::MemoryMib, "memory by number of brokers", "MiB, shared pages once"),
-        ),
+        line_panel(report, &kinds, number, (BenchMetric::MemoryMib, "memory by number of brokers", "MiB (PSS)")),
     ];
     let legend_entry = |kind: &DeploymentKind| LegendEntry {
         name: kind.name().to_owned(),
@@ -37,9 +32,8 @@ pub(super) fn svg(report: &Report) -> String {
     let machine = &report.machine;
     let debug = if report.is_debug_build { "debug build, " } else { "" };
     let chart = Chart {
-        title:
-            "Brokers in one process and in a process each; less is better, bars from the least to the greatest round"
-                .into(),
+        title: "Brokers in one process and in a process each; less is better, bars show the range over all rounds"
+            .into(),
         legend: kinds.iter().map(legend_entry).collect(),
         panels,
         source: format!(
@@ -87,7 +81,7 @@ mod tests {
             samples_of(DeploymentKind::OneProcess).chain(samples_of(DeploymentKind::ProcessEach)).collect(),
         ));
         assert_eq!(svg.matches("<circle ").count(), 4, "{svg}");
-        assert_eq!(svg.matches(">500</text>").count(), 2, "below both panels of loads");
+        assert_eq!(svg.matches(">500</text>").count(), 2, "the label appears in both load panels");
         assert!(svg.contains("one process") && svg.ends_with("</svg>\n"));
     }
 }

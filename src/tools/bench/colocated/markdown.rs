@@ -1,4 +1,4 @@
-//! The page: answers first, then every figure with its spread.
+//! Markdown report: the conclusions, followed by every metric with its range.
 
 use std::fmt::Write as _;
 
@@ -6,27 +6,29 @@ use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, Comparison, HOSTED_P99_MS, HOSTED_RATE, ROUNDS_MIN, Report, Spread, Step};
 use crate::tools::bench::stats::format_number;
 
-/// A page of Markdown, which reads well in a terminal too.
+/// Renders the report as Markdown that is also readable in a terminal.
 pub(super) fn render(report: &Report) -> String {
     let Report { command, brokers, rounds, duration_s, date, revision, machine, .. } = report;
     let mut text = format!(
-        "# Co-located against separate brokers\n\nShould brokers share a process? Written by `{command}`; rounds: {rounds}, seconds of a load: {duration_s}, \
-         messages of 1 KiB.\n{}, {} cores, Linux {}, revision {revision}, {date}.\n\n",
+        "# Co-located against separate brokers\n\nShould brokers share a process? Written by `{command}`; rounds: \
+         {rounds}, seconds per load: {duration_s}, messages of 1 KiB.\n{}, {} cores, Linux {}, revision {revision}, \
+         {date}.\n\n",
         machine.cpu, machine.cores, machine.kernel
     );
     if report.is_debug_build {
-        text += "**Measured with a debug build, whose figures say nothing about speed.**\n\n";
+        text += "**Measured with a debug build, so the results say nothing about performance.**\n\n";
     }
     let answers = [
-        ("From which load on is one process better?", load_summary(report)),
+        ("At what load is one process better?", load_summary(report)),
         ("How many brokers can it host?", capacity_summary(report)),
         ("What does a busy neighbour cost?", neighbour_summary(report)),
-        ("How long are brokers away when a process dies?", crash_summary(report)),
+        ("How long are brokers unavailable when a process dies?", crash_summary(report)),
     ];
     for (question, answer) in answers {
         let _ = writeln!(text, "- **{question}** {answer}");
     }
-    text += "\n![Co-located and separate brokers](colocated.svg)\n\nEvery sample is in the [raw figures](colocated.json).\n\n";
+    text += "\n![Co-located and separate brokers](colocated.svg)\n\nEvery sample is in the [raw \
+         results](colocated.json).\n\n";
     table(&mut text, report);
     if !report.failures.is_empty() {
         text += "\n## What went wrong\n\n";
@@ -34,23 +36,23 @@ pub(super) fn render(report: &Report) -> String {
     }
     let _ = write!(
         text,
-        "\n## How to read it\n\n\
-         - A figure is the middle of its rounds, in brackets the least and the greatest. Two differ when no round of one lies among those of the \
-         other; otherwise there is no difference to see, and with fewer than {ROUNDS_MIN} rounds none can be told.\n\
-         - The first loads are for {brokers} brokers together. CPU is the servers' user and system time, the NameServer and the load generator left out, \
-         which share the machine. At a fixed rate a latency counts from when a send was due.\n\
-         - Memory is what the processes need together: a page that they share counts once (PSS).\n\
-         - Brokers are hosted while each gets its {HOSTED_RATE} messages a second through with a p99 of {HOSTED_P99_MS} ms at most.\n\
-         - A process dies by `kill -9` and is started again at once; its brokers are back when all of them take messages.\n"
+        "\n## How to read it\n\n- Each value is the median of its rounds, with the minimum and maximum in brackets. \
+         Two values differ only if their ranges do not overlap. A comparison needs at least {ROUNDS_MIN} rounds.\n- \
+         The first loads are totals for {brokers} brokers. CPU is the servers' user and system time. It excludes the \
+         NameServer and the load generator, which run on the same machine. At a fixed rate, latency is measured from \
+         the time a send was due.\n- Memory is the total of all processes, with shared pages counted once (PSS).\n- \
+         Brokers count as hosted if each sustains {HOSTED_RATE} messages per second with a p99 of at most \
+         {HOSTED_P99_MS} ms.\n- A process is killed with `kill -9` and restarted immediately. Its brokers are \
+         available again when all of them accept messages.\n"
     );
     if report.kinds().contains(&DeploymentKind::JavaContainer) {
-        text +=
-            "- Java's brokers had load until the CPU of a message stood still, after a million messages at least.\n";
+        text += "- The Java brokers were warmed up with at least a million messages, until their CPU per message was \
+             stable.\n";
     }
     text
 }
 
-/// Where one process is better in two figures.
+/// Describes the loads at which one process is better, by CPU and by p99 latency.
 fn load_summary(report: &Report) -> String {
     let steps = report.steps(|step| matches!(step, Step::Rate(_) | Step::Full));
     let better = |metric| {
@@ -60,10 +62,10 @@ fn load_summary(report: &Report) -> String {
     format!("By CPU {}. By p99 {}.", better(BenchMetric::CpuUsPerMessage), better(BenchMetric::P99Ms))
 }
 
-/// Of loads from low to high, with whether one process has less.
+/// Describes the load from which one process is better. `comparisons` is ordered from low to high load.
 fn describe_break_even(comparisons: &[(Step, Comparison)]) -> String {
     if comparisons.is_empty() || comparisons.iter().any(|(_, comparison)| *comparison == Comparison::Unknown) {
-        return format!("nobody can tell from fewer than {ROUNDS_MIN} rounds");
+        return format!("no conclusion is possible from fewer than {ROUNDS_MIN} rounds");
     }
     let names = |wanted: Comparison| {
         let steps =
@@ -118,7 +120,10 @@ fn capacity_summary(report: &Report) -> String {
         });
         format!("{}: {brokers}{limit}{usage}", kind.name())
     };
-    format!("With {HOSTED_RATE} messages a second each, {}.", native_kinds.map(describe).collect::<Vec<_>>().join("; "))
+    format!(
+        "With {HOSTED_RATE} messages per second each, {}.",
+        native_kinds.map(describe).collect::<Vec<_>>().join("; ")
+    )
 }
 
 fn neighbour_summary(report: &Report) -> String {
@@ -148,7 +153,7 @@ fn crash_summary(report: &Report) -> String {
     format!("Killed and started again at once, {}.", away.join("; "))
 }
 
-/// A row for each figure of each step.
+/// Appends a table with one row for each metric of each step.
 fn table(text: &mut String, report: &Report) {
     let kinds = report.kinds();
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
@@ -181,14 +186,14 @@ fn cell(spread: Spread) -> String {
 }
 
 fn metrics_of(step: Step) -> &'static [(BenchMetric, &'static str, &'static str)] {
-    const CPU: (BenchMetric, &str, &str) = (BenchMetric::CpuUsPerMessage, "CPU of a message", ", us");
+    const CPU: (BenchMetric, &str, &str) = (BenchMetric::CpuUsPerMessage, "CPU per message", ", us");
     const P99: (BenchMetric, &str, &str) = (BenchMetric::P99Ms, "p99", ", ms");
     const MEMORY: (BenchMetric, &str, &str) = (BenchMetric::MemoryMib, "memory", ", MiB");
     match step {
         Step::Rate(_) => &[CPU, P99],
         Step::Full => &[(BenchMetric::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
         Step::Alone | Step::Beside => &[P99],
-        Step::Death => &[(BenchMetric::BrokersAway, "brokers away", ""), (BenchMetric::AwayS, "for", ", s")],
+        Step::Death => &[(BenchMetric::BrokersAway, "brokers unavailable", ""), (BenchMetric::AwayS, "for", ", s")],
         Step::Hosts(_) => &[(BenchMetric::Cores, "CPU", ", cores"), P99, MEMORY, (BenchMetric::ReadyS, "ready", ", s")],
     }
 }
@@ -211,7 +216,7 @@ mod tests {
         check([NoDifference, NoDifference, NoDifference], "there is no difference at any load");
         check([Less, NoDifference, NoDifference], "only at 500 messages/s");
         check([NoDifference, NoDifference, More], "at no load; a process each is better at full load");
-        check([Less, Less, Unknown], "nobody can tell from fewer than 3 rounds");
+        check([Less, Less, Unknown], "no conclusion is possible from fewer than 3 rounds");
     }
 
     #[test]
@@ -235,7 +240,7 @@ mod tests {
             ]
             .concat(),
         );
-        // Two figures of a step are of one sample.
+        // The two metrics of this step must be in the same sample.
         report.samples.retain(|sample| sample.step != Step::Death);
         for (kind, away, seconds) in [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessEach, 1.0, 0.2)] {
             let mut samples = samples(kind, Step::Death, BenchMetric::BrokersAway, &[away; 3]);
@@ -250,7 +255,7 @@ mod tests {
             "By CPU at every load that was tried. By p99 there is no difference at any load.",
             "again at once, one process: 4 of 4 for 0.30 s; a process each: 1 of 4 for 0.20 s.",
             "one process: 5.00 ms instead of 0.50; a process each: 4.00 ms instead of 0.50. A process each is better.",
-            "| 500 messages/s: CPU of a message, us | 11.0 (10.0 to 12.0) | 21.0 (20.0 to 22.0) | less |",
+            "| 500 messages/s: CPU per message, us | 11.0 (10.0 to 12.0) | 21.0 (20.0 to 22.0) | less |",
             "| 500 messages/s: p99, ms | 2.00 (1.00 to 3.00) | 3.00 (2.00 to 4.00) | no difference |",
             "| requests that failed, all rounds together | 5 | 0 | |",
             "- round 2, one process: cannot start",

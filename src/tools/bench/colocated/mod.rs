@@ -1,19 +1,21 @@
-//! `mqcontainer bench colocated`: the same brokers in one process, in a process each and in Java's container.
+//! `mqcontainer bench colocated`: compares the same brokers in one process, in a process each and in the Java
+//! container.
 //!
 //! ```text
-//! run: for each round, for each deployment (the other way round in every second round):
-//!        brokers: NameServer + servers on free ports in a temporary folder
-//!        trial:   growing loads -> a light load alone -> full load -> the light one beside a saturated broker -> a process dies
-//!                 -> more and more brokers, as long as they are hosted
-//!   samples -> outcome: middle and spread of each figure, and whether two differ -> page: answers, table; picture
+//! run: for each round, for each deployment (in reverse order every second round):
+//!        brokers: NameServer + servers on free ports in a temporary directory
+//!        trial:   increasing loads -> a light load alone -> full load -> the light load beside a saturated broker
+//!                 -> a process crash -> increasing broker counts, while they meet the rate and latency limits
+//!   samples -> results: median and range of each metric, and whether two differ -> markdown, chart
 //! ```
 //!
 //! Invariants:
-//! - Two figures differ only when no round of the one lies among the rounds of the other.
-//! - Nothing that failed is left out: a trial that broke off is named, and failed requests of all rounds are added up.
-//! - Files go to the folder that the user names, never over others. Processes and folders of a run end with it.
+//! - Two results differ only if their ranges over all rounds do not overlap.
+//! - No failure is omitted: an aborted trial is listed, and the failed requests of all rounds are added up.
+//! - Output files go to the directory that the user names and never overwrite existing files. The processes and
+//!   temporary directories of a run are removed when it ends.
 //!
-//! `outcome`, `page` and `picture` are pure.
+//! `results`, `markdown` and `chart` are pure.
 
 mod brokers;
 mod chart;
@@ -35,46 +37,49 @@ use brokers::{DeploymentKind, Ports, java_class_path};
 use results::{Report, Sample};
 use trial::Trial;
 
-/// A run that breaks off in the middle of a full disk says little; most is written by saturated brokers.
+/// Required free disk space, because a run that fills the disk gives no useful result. Saturated brokers write most of
+/// the data.
 const DISK_FREE_MIN: u64 = 4 << 30;
 const OUTPUT_FILES: [&str; 3] = ["colocated.md", "colocated.json", "colocated.svg"];
 
 /// Measure the same brokers in one process and in a process each
 ///
-/// Answers: from which load on is one process better, how many brokers can it host, what does a busy neighbour cost, and how long are brokers
-/// away when a process dies? It starts brokers of its own on free ports of this machine, with their data in a temporary folder (TMPDIR),
-/// and removes them at the end. About 4 minutes on two cores; nothing else should run meanwhile.
+/// Shows at what load one process is better, how many brokers it can host, what a busy neighbour costs, and how long
+/// brokers are unavailable when a process dies. It starts its own brokers on free local ports, with their data in a
+/// temporary directory (TMPDIR), and removes them at the end. Takes about 4 minutes on two cores; nothing else should
+/// run meanwhile.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
-    /// Write colocated.md, colocated.json and colocated.svg into this folder; files that are there are never replaced
-    #[arg(long, value_name = "FOLDER")]
+    /// Write colocated.md, colocated.json and colocated.svg to this directory; existing files are never overwritten
+    #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// Runs of each deployment; with fewer than three no difference can be told
+    /// Runs of each deployment; a comparison needs at least three
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// Measured time of each load
+    /// Duration of the measurement for each load
     #[arg(long, default_value = "1500ms", value_parser = parse_duration)]
     duration: Duration,
-    /// Brokers under growing loads, which share them evenly
+    /// Number of brokers for the increasing loads, which are spread evenly over them
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(2..=64))]
     brokers: u32,
-    /// Messages a second of all these brokers together, from low to high; as many as they take come last
+    /// Total messages per second for these brokers, from low to high; a run at maximum throughput follows
     #[arg(long, value_name = "MESSAGES,...", value_delimiter = ',', default_value = "500,2000,8000",
           value_parser = clap::value_parser!(u32).range(1..))]
     rates: Vec<u32>,
-    /// Numbers of brokers with 100 messages a second each, from low to high
+    /// Broker counts to try, from low to high, with 100 messages per second per broker
     #[arg(long, value_name = "BROKERS,...", value_delimiter = ',', default_value = "8,32,128",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     hosts: Vec<u32>,
-    /// Java's container too, of an installation of RocketMQ 5 in this folder; takes some minutes more, until its code is compiled
-    #[arg(long, value_name = "FOLDER")]
+    /// Also measure the Java container of the RocketMQ 5 installation in this directory; its JIT warm-up adds some
+    /// minutes
+    #[arg(long, value_name = "DIR")]
     java: Option<PathBuf>,
-    /// One short round with few brokers, to see whether it works
+    /// Run one short round with few brokers, as a smoke test
     #[arg(long, conflicts_with_all = ["rounds", "duration", "rates", "hosts"])]
     quick: bool,
 }
 
-/// Measures, prints the page and writes the files.
+/// Runs the measurements, prints the report and writes the output files.
 pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let mut arguments = arguments.clone();
     if arguments.quick {
@@ -95,7 +100,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let (mut samples, mut failures) = (Vec::new(), Vec::new());
     tokio::select! {
         () = measure(&trial, &mut samples, &mut failures) => {}
-        _ = tokio::signal::ctrl_c() => failures.push("ended by Ctrl-C before it was complete".to_owned()),
+        _ = tokio::signal::ctrl_c() => failures.push("interrupted by Ctrl-C before the run was complete".to_owned()),
     }
     let report = Report {
         date: date(env.clock.as_ref()),
@@ -120,7 +125,8 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     Ok(())
 }
 
-/// Ours in turns, so that whatever else the machine does meets both. Java's brokers are warm only once, so its rounds follow each other.
+/// Runs all rounds. The two mqcontainer deployments alternate, so that background activity on the machine affects both.
+/// The Java brokers are warmed up only once, so their rounds run consecutively.
 async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Vec<String>) {
     for round in 0..trial.arguments.rounds {
         let mut kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessEach];
@@ -136,7 +142,7 @@ async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Ve
     }
     if trial.class_path.is_some() {
         eprintln!(
-            "{}: load until its code is compiled, then {} rounds",
+            "{}: warming up the JIT compiler, then {} rounds",
             DeploymentKind::JavaContainer.name(),
             trial.arguments.rounds
         );
@@ -146,12 +152,13 @@ async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Ve
     }
 }
 
-/// Before anything is measured: nobody is to wait for a result that cannot be kept.
+/// Checks the output directory before measuring, so that the user does not wait for results that cannot be saved.
 fn check_output(env: &Env, dir: &Path) -> Result<(), Error> {
     match OUTPUT_FILES.iter().map(|name| dir.join(name)).find(|path| env.disk.exists(path)) {
-        Some(path) => {
-            Err(Error::Arguments(format!("{} is there: name another folder, or remove it first", path.display())))
-        }
+        Some(path) => Err(Error::Arguments(format!(
+            "{} already exists: choose another directory, or remove the file first",
+            path.display()
+        ))),
         None => env.disk.create_dir(dir).map_err(|source| Error::Write { path: dir.display().to_string(), source }),
     }
 }
@@ -162,7 +169,7 @@ fn check_space(env: &Env, quick: bool) -> Result<(), Error> {
     let required = if quick { DISK_FREE_MIN / 8 } else { DISK_FREE_MIN };
     if free < required {
         let (dir, mib) = (dir.display(), required >> 20);
-        return Err(Error::Arguments(format!("{dir} has less than {mib} MiB free: TMPDIR names another folder")));
+        return Err(Error::Arguments(format!("{dir} has less than {mib} MiB free: set TMPDIR to another directory")));
     }
     Ok(())
 }
@@ -178,7 +185,7 @@ fn write(env: &Env, dir: &Path, report: &Report, markdown: &str) -> Result<(), E
     Ok(())
 }
 
-/// How it was called, without the folders of arguments: they are somebody's own.
+/// Returns the command line with directories stripped from its arguments, because they may be private.
 fn sanitized_command(arguments: impl Iterator<Item = String>) -> String {
     let name = |argument: String| argument.rsplit('/').find(|part| !part.is_empty()).unwrap_or_default().to_owned();
     arguments.map(name).collect::<Vec<_>>().join(" ")

@@ -1,4 +1,4 @@
-//! What came out: samples of single rounds, their middle and spread, and whether two of them differ.
+//! Results of the comparison: the samples of each round, their median and range, and whether two results differ.
 
 use std::collections::BTreeMap;
 
@@ -8,34 +8,34 @@ use super::brokers::DeploymentKind;
 use crate::tools::bench::machine::Machine;
 use crate::tools::bench::stats::median;
 
-/// With fewer, two deployments that are the same would often seem different.
+/// Minimum rounds for a comparison. With fewer, two equal deployments would often appear to differ.
 pub(super) const ROUNDS_MIN: usize = 3;
-/// Of a broker among many, messages a second.
+/// Messages per second sent to each broker when measuring how many brokers can be hosted.
 pub(super) const HOSTED_RATE: u32 = 100;
-/// Brokers are hosted as long as their clients see no worse p99 than this.
+/// Brokers count as hosted only if the p99 latency of their clients does not exceed this.
 pub(super) const HOSTED_P99_MS: f64 = 20.0;
-/// And get so much of their load through.
+/// Brokers count as hosted only if they sustain at least this share of the offered load.
 const HOSTED_THROUGHPUT_SHARE: f64 = 0.98;
 
-/// What was done.
+/// One scenario of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Step {
-    /// So many messages a second for all brokers together.
+    /// A fixed total of messages per second over all brokers.
     Rate(u32),
-    /// As many as they take.
+    /// As many messages as the brokers accept.
     Full,
-    /// A broker with a light load while the others have none.
+    /// A light load on one broker while the others are idle.
     Alone,
-    /// The same beside a saturated one.
+    /// A light load on one broker while another broker is saturated.
     Beside,
     /// A process is killed and started again.
     Death,
-    /// So many brokers, each with [`HOSTED_RATE`].
+    /// This number of brokers, each loaded with [`HOSTED_RATE`] messages per second.
     Hosts(u32),
 }
 
-/// What was counted.
+/// A measured quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum BenchMetric {
@@ -44,7 +44,7 @@ pub(super) enum BenchMetric {
     Cores,
     P99Ms,
     MessagesPerS,
-    /// What the servers need together: shared pages count once.
+    /// Total memory of the servers, with shared pages counted once.
     MemoryMib,
     Failed,
     ReadyS,
@@ -61,7 +61,7 @@ pub(super) struct Sample {
     pub(super) figures: BTreeMap<BenchMetric, f64>,
 }
 
-/// All of it.
+/// The complete results of a run.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Report {
     pub(super) date: String,
@@ -72,12 +72,12 @@ pub(super) struct Report {
     pub(super) brokers: u32,
     pub(super) rounds: u32,
     pub(super) duration_s: f64,
-    /// What broke off, and why.
+    /// The trials that were aborted, each with its reason.
     pub(super) failures: Vec<String>,
     pub(super) samples: Vec<Sample>,
 }
 
-/// A figure over all rounds.
+/// The median and range of a metric over all rounds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Spread {
     pub(super) median: f64,
@@ -86,13 +86,13 @@ pub(super) struct Spread {
     pub(super) rounds: usize,
 }
 
-/// One figure beside another.
+/// How one result compares with another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Comparison {
     Less,
     More,
     NoDifference,
-    /// Too few rounds.
+    /// There are too few rounds for a comparison.
     Unknown,
 }
 
@@ -106,7 +106,7 @@ impl Spread {
         })
     }
 
-    /// They differ when all rounds of one are on the same side of all rounds of the other.
+    /// Compares two results. They differ only if their ranges do not overlap.
     pub(super) fn compare(&self, other: &Spread) -> Comparison {
         if self.rounds.min(other.rounds) < ROUNDS_MIN {
             Comparison::Unknown
@@ -121,12 +121,12 @@ impl Spread {
 }
 
 impl Report {
-    /// Those that were measured.
+    /// Returns the deployments that have samples.
     pub(super) fn kinds(&self) -> Vec<DeploymentKind> {
         DeploymentKind::ALL.into_iter().filter(|kind| self.samples.iter().any(|sample| sample.kind == *kind)).collect()
     }
 
-    /// In the order of the page, without repetitions.
+    /// Returns the distinct steps that match `is_wanted`, in report order.
     pub(super) fn steps(&self, is_wanted: impl Fn(Step) -> bool) -> Vec<Step> {
         let mut steps: Vec<Step> =
             self.samples.iter().map(|sample| sample.step).filter(|step| is_wanted(*step)).collect();
@@ -144,19 +144,19 @@ impl Report {
         Spread::from_values(&self.values(kind, step, metric))
     }
 
-    /// One process beside a process each.
+    /// Compares the single-process deployment with the process-per-broker deployment.
     pub(super) fn compare_deployments(&self, step: Step, metric: BenchMetric) -> Option<Comparison> {
         let one = self.spread(DeploymentKind::OneProcess, step, metric)?;
         Some(one.compare(&self.spread(DeploymentKind::ProcessEach, step, metric)?))
     }
 
-    /// Of all rounds: one that failed is not to vanish behind those that did not.
+    /// Returns the total of failed requests over all rounds. A median would hide a single round with failures.
     pub(super) fn failed(&self, kind: DeploymentKind) -> f64 {
         let samples = self.samples.iter().filter(|sample| sample.kind == kind);
         samples.filter_map(|sample| sample.figures.get(&BenchMetric::Failed)).sum()
     }
 
-    /// The greatest number of brokers that was hosted in every round, and whether more were tried.
+    /// Returns the largest number of brokers that was hosted in every round, and whether a larger number was tried.
     pub(super) fn max_hosted_brokers(&self, kind: DeploymentKind) -> (Option<u32>, bool) {
         let rounds = |step| self.samples.iter().filter(move |sample| (sample.kind, sample.step) == (kind, step));
         let tried = self.steps(|step| matches!(step, Step::Hosts(_)) && rounds(step).next().is_some());
@@ -166,7 +166,7 @@ impl Report {
     }
 }
 
-/// Whether clients of so many brokers were served well.
+/// Returns whether the brokers of a `Hosts` step met the latency and throughput limits without failures.
 pub(super) fn is_hosted(step: Step, metrics: &BTreeMap<BenchMetric, f64>) -> bool {
     let Step::Hosts(brokers) = step else { return false };
     let metric = |metric| metrics.get(&metric).copied().unwrap_or(f64::NAN);
@@ -179,7 +179,7 @@ pub(super) fn is_hosted(step: Step, metrics: &BTreeMap<BenchMetric, f64>) -> boo
 pub(super) mod tests {
     use super::*;
 
-    /// One figure in several rounds.
+    /// Builds one sample of a metric per round.
     pub(in crate::tools::bench::colocated) fn samples(
         kind: DeploymentKind,
         step: Step,

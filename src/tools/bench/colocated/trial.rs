@@ -1,4 +1,4 @@
-//! One round of one deployment: what is done to its brokers, and what that was seen to cost.
+//! One round of one deployment: the loads and crashes applied to its brokers, and their measurement.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,19 +19,20 @@ use crate::tools::bench::run::measure;
 
 const TOPIC: &str = "colocated";
 const SIZE: SizeRange = SizeRange { min: 1024, max: 1024 };
-/// Of the broker whose neighbour is saturated.
+/// Messages per second for the lightly loaded broker, whose neighbour is idle or saturated.
 const LIGHT_RATE: u32 = 200;
-/// Load before each measurement, and when it is only to be seen whether it works.
+/// Warm-up before each measurement: normally, and with `--quick`.
 const WARMUP: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(50));
-/// A saturated neighbour works until after the light load, which may begin later than it; the same.
+/// Extra run time of the saturating load, so that it outlasts the light load, which may start later: normally, and with
+/// `--quick`.
 const NEIGHBOUR_OVERRUN: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(300));
-/// Between two tries to send to a broker whose process died.
+/// Delay between attempts to send to a broker whose process was killed.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
-/// Java's brokers take ten seconds and more to come back; that differs little from time to time.
+/// Limits the crash rounds of the Java brokers, which take ten seconds or more to recover, with little variation.
 const JAVA_CRASHES_MAX: u32 = 3;
 
-/// What all rounds share.
+/// Settings and resources shared by all rounds.
 pub(super) struct Trial<'a> {
     pub(super) env: &'a Env,
     pub(super) arguments: &'a Arguments,
@@ -40,22 +41,22 @@ pub(super) struct Trial<'a> {
     pub(super) ports: Ports,
 }
 
-/// Sends of 1 KiB.
+/// A load of 1 KiB sends.
 #[derive(Clone, Copy)]
 struct Load<'a> {
-    /// All of them without.
+    /// The broker to send to; `None` means all brokers.
     broker: Option<&'a str>,
-    /// As fast as it goes without.
+    /// Messages per second; `None` means as fast as possible.
     rate: Option<u32>,
     connections: u32,
-    /// On each connection.
+    /// Requests in flight per connection.
     inflight: u32,
     warmup: Warmup,
     duration: Duration,
 }
 
 impl Trial<'_> {
-    /// Brokers of ours: from their start to their stop.
+    /// Runs one round with mqcontainer brokers, including their start and shutdown.
     pub(super) async fn native_round(
         &self,
         kind: DeploymentKind,
@@ -70,7 +71,7 @@ impl Trial<'_> {
         self.measure_capacity(kind, &mut record).await
     }
 
-    /// More and more brokers.
+    /// Measures increasing broker counts until one fails to meet the limits.
     async fn measure_capacity(
         &self,
         kind: DeploymentKind,
@@ -78,10 +79,10 @@ impl Trial<'_> {
     ) -> Result<(), Error> {
         for brokers in &self.arguments.hosts {
             let (step, metrics) = (Step::Hosts(*brokers), self.measure_broker_count(kind, *brokers).await);
-            // Brokers that do not start are not hosted, and a step without figures says so.
+            // If the brokers fail to start, record the step without metrics, which counts as not hosted.
             record(step, metrics.as_ref().ok().cloned().unwrap_or_default());
             if !is_hosted(step, &metrics?) {
-                // More of them would only take longer.
+                // Larger counts would fail too and only take longer.
                 break;
             }
         }
@@ -97,11 +98,12 @@ impl Trial<'_> {
         Ok(metrics)
     }
 
-    /// Java's: started once and warm before the first round. Deaths come last, as none is warm after that.
+    /// Runs all rounds with the Java container, which is started and warmed up once. Crashes come last, because a
+    /// restarted JVM is no longer warm.
     pub(super) async fn java_rounds(&self, samples: &mut Vec<Sample>) -> Result<(), Error> {
         let kind = DeploymentKind::JavaContainer;
         let mut brokers = self.start(kind, self.arguments.brokers).await?;
-        // To see whether it works nobody has to wait for compilers.
+        // A smoke test does not need to wait for the JIT compiler.
         if !self.arguments.quick {
             self.send(&brokers, Load { warmup: Warmup::Steady, ..self.full_load() }).await?;
         }
@@ -123,8 +125,9 @@ impl Trial<'_> {
         Brokers::start(self.env, &Plan { kind, brokers: brokers as usize, program, class_path, ports }).await
     }
 
-    /// Growing loads on all brokers, and a light one on the first: alone, and last beside a saturated second one. What a full load has written goes
-    /// to the disk in the seconds after it, so that nothing without such a load comes behind one.
+    /// Measures increasing loads on all brokers, then a light load on the first broker alone, then full load, and last
+    /// the light load beside a saturated second broker. The data of a full load is written back to disk in the
+    /// following seconds, so every step without a full load runs before it.
     async fn measure_loads(&self, brokers: &Brokers, record: &mut impl FnMut(Step, MetricValues)) -> Result<(), Error> {
         for rate in &self.arguments.rates {
             let load = Load { rate: Some(*rate), ..self.full_load() };
@@ -143,7 +146,7 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// As many sends as fill the machine.
+    /// Returns a load that saturates the machine.
     fn full_load(&self) -> Load<'static> {
         let (warmup, duration) = (Warmup::Time(self.pick_duration(WARMUP)), self.arguments.duration);
         Load { broker: None, rate: None, connections: 2, inflight: 16, warmup, duration }
@@ -179,7 +182,8 @@ impl Trial<'_> {
         measure(&Workload::Send(send), self.env, false).await
     }
 
-    /// Kills the first process and starts it again, as whoever watches it does: until all its brokers take messages again.
+    /// Kills the first process and restarts it, as a supervisor would. Measures the time until all its brokers accept
+    /// messages again.
     async fn measure_crash_recovery(&self, brokers: &mut Brokers) -> Result<MetricValues, Error> {
         let started_at = self.env.clock.monotonic();
         let crashed = brokers.crash()?;
@@ -192,15 +196,17 @@ impl Trial<'_> {
             };
             while !self.accepts_sends(&target).await {
                 if self.env.clock.monotonic().saturating_sub(started_at) > RECOVERY_TIMEOUT {
-                    let text =
-                        format!("{} takes no message {RECOVERY_TIMEOUT:?} after its process died", target.broker);
+                    let text = format!(
+                        "{} still accepts no messages {RECOVERY_TIMEOUT:?} after its process was killed",
+                        target.broker
+                    );
                     return Err(Error::Start(std::io::Error::other(text)));
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
         let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
-        #[expect(clippy::cast_precision_loss, reason = "a handful")]
+        #[expect(clippy::cast_precision_loss, reason = "the broker count is small")]
         let crashed = crashed as f64;
         Ok([(BenchMetric::AwayS, elapsed.as_secs_f64()), (BenchMetric::BrokersAway, crashed)].into())
     }
@@ -216,7 +222,7 @@ impl Trial<'_> {
 
 type MetricValues = BTreeMap<BenchMetric, f64>;
 
-/// What a load says about the servers.
+/// Extracts the metrics to compare from the report of one load.
 #[expect(clippy::cast_precision_loss, reason = "shown with three digits")]
 fn metrics_from_report(report: &Report) -> MetricValues {
     let result = &report.result;
@@ -232,7 +238,7 @@ fn metrics_from_report(report: &Report) -> MetricValues {
     metrics
 }
 
-/// The figures of a broker; what failed at its neighbour has failed too.
+/// Adds the failed requests of the neighbouring broker to a broker's metrics.
 fn with_failures_of(mut metrics: MetricValues, neighbour: &MetricValues) -> MetricValues {
     *metrics.entry(BenchMetric::Failed).or_default() +=
         neighbour.get(&BenchMetric::Failed).copied().unwrap_or_default();
@@ -272,7 +278,7 @@ mod tests {
         let kind = DeploymentKind::OneProcess;
         let mut record = |step, metrics| samples.push(Sample { kind, round: 0, step, figures: metrics });
         let error = trial.measure_capacity(kind, &mut record).await.unwrap_err().to_string();
-        assert!(error.contains("a server has ended"), "{error}");
+        assert!(error.contains("a server has exited"), "{error}");
         assert_eq!(report(samples).max_hosted_brokers(kind), (None, true));
     }
 

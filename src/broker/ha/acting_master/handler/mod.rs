@@ -30,15 +30,16 @@ use super::pre_online::{PreOnline, PreOnlineQuery, Step};
 use crate::broker::ha::replication::divergence::is_link_of;
 use crate::broker::pull::handler::on_master_online;
 
-/// Why a master that gives way cannot copy a slave.
-const EMPTY_RESYNC_SOURCE: &str = "it has nothing to copy. If both were told to give way: stop the one whose copy counts, empty its storePathRootDir \
-    but for set-aside, move what is in the newest folder there back into it, and start it";
+/// The error of a resyncing master whose slave has no commit log to replicate.
+const EMPTY_RESYNC_SOURCE: &str = "the slave has no commit log to replicate. If give-way was created on both brokers: stop the one whose data you \
+     want to keep, empty its storePathRootDir except for set-aside, move the contents of the newest directory in \
+     set-aside back into storePathRootDir, and start it";
 
-/// Another member has this long to answer (Java: 3 s for 906, 43 and 45).
+/// The timeout of a request to another member (Java: 3 s for request codes 906, 43 and 45).
 const RESPONSE_TIMEOUT_MILLIS: u64 = 3_000;
 
 impl Core {
-    /// A member has answered a question of joining.
+    /// Handles the response to a request of the pre-online phase, or its failure.
     pub(in crate::broker) fn on_pre_online_response(
         &mut self,
         now: Millis,
@@ -48,9 +49,10 @@ impl Core {
     ) {
         let response = response.and_then(|response| match response.code {
             response::SUCCESS => Ok(response),
-            // A Java slave whose master no controller chooses has nothing to say of its log, and one without a wheel of timers.
+            // These errors are expected: a Java slave reports its log only in Controller mode, and a timer checkpoint
+            // only if it has a timer wheel.
             _ if matches!(query, PreOnlineQuery::Log | PreOnlineQuery::Timers) => Ok(Command::default()),
-            response::REQUEST_CODE_NOT_SUPPORTED if query == PreOnlineQuery::StepBack => Ok(Command::default()),
+            response::REQUEST_CODE_NOT_SUPPORTED if query == PreOnlineQuery::StepDown => Ok(Command::default()),
             code => Err(format!("code {code}: {}", response.remark.as_deref().unwrap_or("no remark"))),
         });
         let result = response.and_then(|response| self.apply_pre_online_response(now, query, &response, actions));
@@ -77,14 +79,14 @@ impl Core {
                 let table: TopicConfigAndMapping =
                     json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
                 let raised = self.metadata.topics.restore_from_slave(table.data_version, table.topic_config_table);
-                tracing::info!(broker = %self.turn.identity, raised, "took topics of a slave over");
+                tracing::info!(broker = %self.turn.identity, raised, "merged the topics of a slave");
             }
             PreOnlineQuery::Groups => {
                 let table = json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
                 let raised = self.metadata.groups.restore_from_slave(table);
-                tracing::info!(broker = %self.turn.identity, raised, "took groups of a slave over");
+                tracing::info!(broker = %self.turn.identity, raised, "merged the consumer groups of a slave");
             }
-            PreOnlineQuery::StepBack => {
+            PreOnlineQuery::StepDown => {
                 self.pop.receive_handover(&self.ha.group.queried_address, &response.body.to_bytes(), &self.turn)?;
             }
             PreOnlineQuery::DelayOffsets => {
@@ -100,8 +102,9 @@ impl Core {
                 self.pop.record_slave_offsets(&self.ha.group.queried_address, &offsets);
                 let raised =
                     self.consumption.offsets.merge_from_slave(now, offsets, |topic| topics.get(topic).is_some());
-                tracing::info!(broker = %self.turn.identity, raised, ?version, "took consumer offsets of a slave over");
-                // It gets offsets sooner than bytes.
+                tracing::info!(broker = %self.turn.identity, raised, ?version, "merged the consumer offsets of a slave");
+                // A slave can receive consumer offsets before the messages that they refer to, so they may be past the
+                // end of the log.
                 if self.ha.group.pre_online.as_ref().is_some_and(|pre_online| pre_online.has_lost_power) {
                     clamp_offsets_after_power_loss(&mut self.consumption, &mut self.ha, &self.turn);
                 }
@@ -112,7 +115,8 @@ impl Core {
 }
 
 impl Leadership {
-    /// Whether the log is to become this broker's own as soon as it can.
+    /// Returns whether this broker is waiting for its store to be promoted, so that it can write to the log as the
+    /// leader.
     #[must_use]
     pub fn waits_to_lead(&self) -> bool {
         if let Some(replica) = self.replica() {
@@ -124,7 +128,7 @@ impl Leadership {
         !self.group.has_epoch && self.group.pre_online.as_ref().is_some_and(PreOnline::is_about_to_lead)
     }
 
-    /// The log takes messages from here on: a new epoch begins.
+    /// Starts a new epoch at `end`, now that the store has been promoted and accepts messages.
     pub fn on_started_leading(&mut self, turn: &Turn, end: PhysicalOffset) {
         if self.replica().is_some() {
             return self.open_epoch(turn, end);
@@ -139,13 +143,14 @@ impl Leadership {
         self.log.epoch_log.begin_next_epoch(end);
     }
 
-    /// Whether the log may take over another one's epochs. A member that was slow to greet may do so when this master, which could
-    /// not wait for it, leads already: what it writes is of its own epoch.
+    /// Returns whether this broker may adopt another broker's epochs. The handshake with a slow member can finish after
+    /// this master has stopped waiting and begun to lead. The master must then keep its own epoch, under which it
+    /// writes.
     pub(in crate::broker) fn may_adopt_epochs(&self) -> bool {
         !self.group.has_epoch
     }
 
-    /// Whether followers may have the log.
+    /// Returns whether followers may replicate this broker's log.
     pub(in crate::broker) fn accepts_followers(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.replica() {
             return replica.is_leading();
@@ -156,8 +161,10 @@ impl Leadership {
         turn.is_slave() || self.group.pre_online.as_ref().is_none_or(PreOnline::is_leading)
     }
 
-    /// A slave has come to the port for the log. One that says where it takes requests is asked; one that does not has nothing to give unless
-    /// its log is longer, which a later look at the time ends.
+    /// Records the handshake of a slave on the HA port of a pre-online master.
+    ///
+    /// A slave that reports its request address will be queried. A slave without an address is no longer awaited,
+    /// unless its log is longer than the master's. In that case the master waits until the deadline for slaves.
     pub(in crate::broker) fn on_slave_handshake(
         &mut self,
         turn: &Turn,
@@ -174,7 +181,7 @@ impl Leadership {
         }
     }
 
-    /// The container shows that two copies of the log differ, and when they do not any more.
+    /// Notifies the container when the logs of master and slave diverge, and when they match again.
     fn report_divergence(&mut self, actions: &mut Vec<Action>) {
         let reported_reason = match &self.group.presence {
             Some(Presence::Diverged { reason }) => Some(reason),
@@ -187,10 +194,10 @@ impl Leadership {
         }
     }
 
-    /// When joining goes on by itself, or a slave that has stepped back.
+    /// Returns the next timeout of the pre-online phase or the end of a slave's step-down, whichever is earlier.
     pub(in crate::broker) fn pre_online_deadline(&self) -> Option<Moment> {
         let part = &self.group;
-        part.next_step_at.into_iter().chain(part.stepped_down.map(|stepped_back| stepped_back.until)).min()
+        part.next_step_at.into_iter().chain(part.stepped_down.map(|stepped_down| stepped_down.until)).min()
     }
 
     fn build_request(&self, turn: &Turn, query: PreOnlineQuery) -> Command {
@@ -199,7 +206,7 @@ impl Leadership {
             PreOnlineQuery::Exchange => request::EXCHANGE_BROKER_HA_INFO,
             PreOnlineQuery::Topics => request::GET_ALL_TOPIC_CONFIG,
             PreOnlineQuery::Groups => request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
-            PreOnlineQuery::StepBack => own::STEP_DOWN,
+            PreOnlineQuery::StepDown => own::STEP_DOWN,
             PreOnlineQuery::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
             PreOnlineQuery::Timers => request::GET_TIMER_CHECK_POINT,
             PreOnlineQuery::ConsumerOffsets => request::GET_ALL_CONSUMER_OFFSET,
@@ -211,7 +218,8 @@ impl Leadership {
         command
     }
 
-    /// Whose log a master that gives way needs whole stands in its file before more than a piece of that is here.
+    /// Records in the `slaves` file which slave a resyncing master replicates from. This happens as soon as the first
+    /// bytes arrive, so that the master still waits for that slave's whole log after a restart.
     fn record_resync_source(&mut self) {
         if let Some(source) = self.group.pre_online.as_ref().and_then(PreOnline::resync_source)
             && !self.group.has_epoch
@@ -220,7 +228,8 @@ impl Leadership {
         }
     }
 
-    /// A member has said whose bytes are in its log. When they are those of this one and more, this one follows it to there.
+    /// Handles a member's response with its epochs. If the member's log is a longer continuation of the local log,
+    /// starts replicating from the member and returns the offset to catch up to.
     fn fetch_if_longer_log(
         &self,
         turn: &Turn,
@@ -251,18 +260,18 @@ impl Leadership {
         };
         if common_end != Some(end) || member_end <= end {
             tracing::warn!(broker = %turn.identity, member = cache.broker_id, %end, %member_end,
-                "a slave has other bytes than this master: it will be cut back");
+                "the commit log of a slave has diverged from this master's; the slave's log will be truncated");
             return Ok(None);
         }
         tracing::warn!(broker = %turn.identity, member = cache.broker_id, %end, %member_end,
-            "a slave has more of the log than this master, which fetches it");
+            "a slave has a longer commit log than this master; fetching the missing part");
         let address = Some(self.group.queried_address.clone());
         let upstream = Upstream { address, ha_address: Some(ha_address.to_owned()), local_link: None };
         actions.push(Action::SetUpstream(upstream));
         Ok(Some(member_end))
     }
 
-    /// Refuses what a joining broker must not do, because others may know better.
+    /// Rejects the requests that a pre-online broker must not serve, because other members may have newer state.
     pub(in crate::broker) fn check_pre_online(&self, turn: &Turn, needs: Requirement) -> Result<(), Error> {
         let Presence::PreOnline { waits_for } = self.presence() else { return Ok(()) };
         let is_refused = match needs {
@@ -279,13 +288,14 @@ impl Leadership {
     }
 }
 
-/// Whether the log may lose its end to agree with another one: a master fetches what it lacks and gives nothing up.
+/// Returns whether the log may be truncated to match another broker's. Only a slave truncates: a master fetches what it
+/// lacks and never discards anything.
 #[must_use]
 pub fn may_truncate(turn: &Turn) -> bool {
     turn.is_slave()
 }
 
-/// Goes on with joining.
+/// Runs the next step of the pre-online phase. Once the broker is online, only reports changes of divergence.
 pub(in crate::broker) fn advance_pre_online(
     schedule: &mut Schedule,
     leadership: &mut Leadership,
@@ -298,7 +308,8 @@ pub(in crate::broker) fn advance_pre_online(
     }
     let end = turn.view.log_range().1;
     pre_online.has_timers = turn.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
-    // A slave that stands apart has looked at its master, and serves what it has.
+    // A diverged slave counts as connected: it has compared its log with the master's, and serves the messages that it
+    // has.
     let following = leadership.links.following.is_some() || leadership.links.divergence_reason.is_some();
     let is_slave = turn.identity.id != BrokerId::MASTER;
     let progress = &leadership.log.progress;
@@ -310,7 +321,7 @@ pub(in crate::broker) fn advance_pre_online(
         Step::Query { member, address, query } => {
             leadership.group.next_step_at = None;
             leadership.group.queried_address.clone_from(&address);
-            let waits_for = format!("an answer of broker {member} at {address}");
+            let waits_for = format!("a response from broker {member} at {address}");
             let (command, then) = (leadership.build_request(turn, query), AfterCall::PreOnline { request: query });
             actions.push(Action::CallMember { address, command, timeout_millis: RESPONSE_TIMEOUT_MILLIS, then });
             Presence::PreOnline { waits_for }
@@ -322,12 +333,12 @@ pub(in crate::broker) fn advance_pre_online(
         Step::Lead => {
             leadership.group.next_step_at = None;
             actions.push(Action::SetUpstream(Upstream::default()));
-            Presence::PreOnline { waits_for: "its epoch on disk".to_owned() }
+            Presence::PreOnline { waits_for: "its epoch to be saved to disk".to_owned() }
         }
         Step::Online => {
             leadership.group.pre_online = None;
             leadership.group.next_step_at = None;
-            tracing::info!(broker = %turn.identity, "takes part in its group");
+            tracing::info!(broker = %turn.identity, "the pre-online phase is complete; the broker is online");
             if !turn.is_slave() {
                 resume_delays(schedule, leadership, turn);
             }
@@ -339,7 +350,8 @@ pub(in crate::broker) fn advance_pre_online(
     actions.extend(leadership.group.update_presence(presence).map(Action::SetPresence));
 }
 
-/// The master has lost its power: offsets are saved beside the log, and may have outlived its end. Whether any was moved back.
+/// Limits consumer offsets to the max offsets of their queues after a master's power failure. Offsets are saved
+/// separately from the commit log, so they may point past its recovered end. Returns whether any offset was lowered.
 pub(in crate::broker) fn clamp_offsets_after_power_loss(
     consumption: &mut Consumption,
     leadership: &mut Leadership,
@@ -353,7 +365,7 @@ pub(in crate::broker) fn clamp_offsets_after_power_loss(
     consumption.offsets.clamp_to_max_offsets(|topic, queue| Some(end(topic, queue)))
 }
 
-/// The master has said where it is; a member that named nothing has no place to follow.
+/// Starts replicating from the master described by `info`. Does nothing if `info` has no HA address.
 pub(in crate::broker) fn follow_master(info: &ExchangeHaInfo<'_>, actions: &mut Vec<Action>) {
     let Some(ha_address) = info.master_ha_address.filter(|address| !address.is_empty()) else { return };
     let address = info.master_address.filter(|address| !address.is_empty()).map(str::to_owned);
@@ -362,13 +374,13 @@ pub(in crate::broker) fn follow_master(info: &ExchangeHaInfo<'_>, actions: &mut 
 }
 
 impl Leadership {
-    /// The other members, as the NameServers know them.
+    /// Returns the addresses of the other members, as reported by the NameServers.
     pub(crate) fn other_members(&self, turn: &Turn) -> Vec<String> {
         let others = self.group.members.iter().flat_map(|Members(members)| members);
         others.filter(|(id, _)| **id != turn.identity.id).map(|(_, address)| address.clone()).collect()
     }
 
-    /// Whether it takes part.
+    /// Returns whether this broker is pre-online, online or diverged.
     #[must_use]
     pub fn presence(&self) -> Presence {
         if let Some(waits_for) = self.replica().and_then(|replica| replica.startup_blocker()) {
@@ -380,16 +392,17 @@ impl Leadership {
                 None => Presence::Online,
             },
             (Some(_), Some(presence)) => presence.clone(),
-            (Some(_), None) => Presence::PreOnline { waits_for: "its start".to_owned() },
+            (Some(_), None) => Presence::PreOnline { waits_for: "startup to finish".to_owned() },
         }
     }
 
-    /// Whether messages that come due leave their delay levels here: at the master, or at the slave that acts for it.
+    /// Returns whether this broker delivers delayed messages that come due. A master does, and so does an acting
+    /// master.
     pub(crate) fn is_delivering(&self, turn: &Turn) -> bool {
         !self.group.is_pre_online() && (!turn.is_slave() || self.group.is_acting()) && !self.is_fenced(turn)
     }
 
-    /// Whether a consumer that finds nothing here can ask the master.
+    /// Returns whether the master is available to a consumer that finds no messages on this slave.
     pub(crate) fn is_master_available(&self, turn: &Turn) -> bool {
         match turn.config.group.acting_master {
             true => self.group.has_master(),
@@ -397,13 +410,14 @@ impl Leadership {
         }
     }
 
-    /// Living members, this one counted.
+    /// Returns the number of live members, including this broker, or `totalReplicas` if no NameServer has reported them
+    /// yet.
     pub(crate) fn alive_members(&self, turn: &Turn) -> usize {
         self.group.alive_members(turn.identity.id).unwrap_or(turn.config.replication.total as usize)
     }
 }
 
-/// The NameServers have said who is there.
+/// Handles the list of live members that the NameServers reported.
 pub(crate) fn on_member_group(
     consumption: &mut Consumption,
     schedule: &mut Schedule,
@@ -425,7 +439,7 @@ pub(crate) fn on_member_group(
     }
 }
 
-/// Begins to act, or ends it.
+/// Makes this slave the acting master, or ends that role, depending on which members are alive.
 fn update_acting_master(schedule: &mut Schedule, leadership: &mut Leadership, turn: &Turn) {
     let own_id = turn.identity.id;
     let has_smaller_id = |Members(members): &Members| members.keys().any(|id| *id < own_id);
@@ -439,14 +453,15 @@ fn update_acting_master(schedule: &mut Schedule, leadership: &mut Leadership, tu
     leadership.group.acting = should_act;
     let broker = &turn.identity;
     if should_act {
-        tracing::warn!(%broker, "acts for its master, which the NameServers do not know any more");
+        tracing::warn!(%broker, "the master is no longer registered with the NameServers; this slave is now the acting master");
         resume_delays(schedule, leadership, turn);
     } else {
-        tracing::info!(%broker, "acts no more, a broker with a smaller id is there");
+        tracing::info!(%broker, "no longer the acting master, because a broker with a smaller id is online");
     }
 }
 
-/// The positions of the delay levels come from another broker, whose queues may be longer.
+/// Resumes the delivery of delayed messages. The delay offsets may come from another broker with longer queues, so they
+/// are checked against the local queue ranges.
 pub(crate) fn resume_delays(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) {
     let (view, others_may_have_more) = (&turn.view, leadership.others_may_have_more(turn));
     schedule.delays.resume(turn.time, others_may_have_more, |queue| {

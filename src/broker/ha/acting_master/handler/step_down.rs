@@ -1,8 +1,9 @@
-//! A slave stops acting before its master takes over what it has done, so that nothing is done by both.
+//! Step-down of an acting master. The slave stops acting before its returning master takes over its progress, so that
+//! no work is done by both.
 //!
 //! ```text
-//! master: "step back" --> slave: begins nothing new; "busy" while something is under way --> its messages in flight (pop/handover.rs)
-//!         then asks for delay levels, timers and offsets, which stand still, and registers --> the slave acts no more
+//! master: STEP_DOWN --> slave: starts no new work; responds "busy" until running work ends --> returns its in-flight POP messages
+//!         then fetches delay offsets, timers and consumer offsets, which no longer change, and registers --> the slave stops acting
 //! ```
 
 use crate::broker::engine::action::Action;
@@ -14,14 +15,16 @@ use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::SteppedDown;
 use crate::protocol::command::Command;
 
-/// A slave goes on when its master has neither asked again nor registered for this long.
+/// A slave resumes its work if its master neither repeats the step-down request nor registers within this time.
 const STEP_DOWN_TIMEOUT_MILLIS: i64 = 10_000;
 
-/// What is under way for longer holds no master up, and may be done twice. Another master has 3 s to store a message.
+/// How long a returning master waits for the slave's running work. Work that takes longer may be done twice. For
+/// comparison, another master has 3 s to store an escaped message.
 const DRAIN_TIMEOUT_MILLIS: i64 = 5_000;
 
 impl Core {
-    /// `own::STEP_DOWN`. A slave that does not act heeds it too: it might begin to before its master has registered.
+    /// Handles `own::STEP_DOWN`. A slave that is not the acting master obeys it too, because it might become the acting
+    /// master before its master has registered.
     pub(in crate::broker) fn handle_step_down_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
         if !self.turn.is_slave() || !self.turn.config.group.acting_master || self.turn.config.is_elected() {
             return Ok(ok());
@@ -32,12 +35,12 @@ impl Core {
         self.pause_while_stepped_down(actions);
         let is_settled = self.schedule.is_settled() && self.transactions.is_settled();
         if self.ha.group.is_acting() && !is_settled && now.since(since) < DRAIN_TIMEOUT_MILLIS {
-            return Err(Error::Busy { reason: "it is still handing messages to other masters".to_owned() });
+            return Err(Error::Busy { reason: "this slave is still forwarding messages to other masters".to_owned() });
         }
         Ok(Command { body: self.pop.hand_over(&self.turn).into(), ..ok() })
     }
 
-    /// Keeps the parts from beginning anything, for as long as that holds.
+    /// Keeps timers, transaction checks and POP long polls from starting new work until the step-down expires.
     pub(in crate::broker) fn pause_while_stepped_down(&mut self, actions: &mut Vec<Action>) {
         let now = self.turn.time.steady;
         self.ha.group.stepped_down.take_if(|stepped_down| stepped_down.until <= now);
@@ -50,7 +53,7 @@ impl Core {
 }
 
 impl Leadership {
-    /// Whether it [`delivers`](Leadership::delivers), and has not stepped back.
+    /// Returns whether this broker may start new deliveries: `is_delivering` is true, and it has not stepped down.
     pub(in crate::broker) fn may_start_deliveries(&self, turn: &Turn) -> bool {
         self.is_delivering(turn) && self.group.stepped_down.is_none()
     }

@@ -29,82 +29,85 @@ use super::known_slaves::SlavesFile;
 use crate::broker::ha::member_group::Members;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
-/// A failed attempt is made again after this long.
+/// The delay before a failed attempt is retried.
 const RETRY_MILLIS: i64 = 1_000;
-/// A log that does not grow so often in a row is not waited for.
+/// After this many consecutive stalls of the catch-up with a member, the master stops waiting for that member's log.
 const STALLS_MAX: u32 = 3;
-/// A slave is told to step back so often at most: while its master keeps failing to join, it is to serve.
+/// The most step-down requests that one slave is sent. The limit lets the slave keep serving if its master repeatedly
+/// fails to come online.
 const STEP_DOWNS_MAX: u32 = 10;
-/// A member that was told where the log is has this long to connect; a Java slave looks every 5 s.
+/// How long a member may take to connect once it knows the HA address (a Java slave tries every 5 s). A catch-up that
+/// makes no progress for this long counts as stalled.
 const LINK_TIMEOUT_MILLIS: i64 = 10_000;
 
-/// A master that comes back waits this long for the slaves it had; they try to reach it once a second.
+/// How long a restarted master waits for its previous slaves. They try to connect once a second.
 pub const SLAVE_WAIT_MILLIS: i64 = 5_000;
 
-/// How a master that gives way is freed of a slave that does not come back.
+/// Advice for the operator of a resyncing master whose source slave does not return.
 const CHANGE_SOURCE_HINT: &str =
-    "To copy another slave instead, touch give-way in storePathRootDir again and restart this broker";
+    "To resync from another slave instead, touch give-way in storePathRootDir again and restart this broker";
 
-/// Whom a master waits for.
+/// The slaves that a starting master waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AwaitedSlaves {
-    /// The slaves that it had.
+    /// The master's previous slaves, from the `slaves` file.
     pub slaves: SlavesFile,
-    /// No NameServer says who is in the group: only who comes by itself is known.
+    /// Whether the NameServers do not report the group's members, so that the master only learns of slaves that connect
+    /// to it.
     pub without_member_group: bool,
 }
 
-/// A question to another member.
+/// A request that a pre-online broker sends to another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PreOnlineQuery {
-    /// 1007: a master asks how long the log is.
+    /// GET_BROKER_EPOCH_CACHE (1007): a master fetches the epochs and the end of a slave's log.
     Log,
-    /// 906: a master tells a slave where it is, a slave asks its master.
+    /// EXCHANGE_BROKER_HA_INFO (906): a master sends its HA address to a slave, or a slave requests it from its master.
     Exchange,
-    /// 21.
+    /// GET_ALL_TOPIC_CONFIG (21).
     Topics,
-    /// 201.
+    /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201).
     Groups,
-    /// Ours: a slave is to stop acting, and to say which popped messages are in flight.
-    StepBack,
-    /// 45.
+    /// STEP_DOWN (mqcontainer only): the slave stops acting as master and returns its in-flight POP messages.
+    StepDown,
+    /// GET_ALL_DELAY_OFFSET (45).
     DelayOffsets,
-    /// 60.
+    /// GET_TIMER_CHECK_POINT (60).
     Timers,
-    /// 43.
+    /// GET_ALL_CONSUMER_OFFSET (43).
     ConsumerOffsets,
 }
 
-/// What to do next.
+/// The next step that the broker must take in the pre-online phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Ask a member; [`PreOnline::on_response`] follows.
+    /// Send a request to a member, and pass the result to [`PreOnline::on_response`].
     Query {
-        /// Its id.
+        /// The member's broker id.
         member: BrokerId,
-        /// Where it is.
+        /// The member's request address.
         address: String,
-        /// What.
+        /// The request to send.
         query: PreOnlineQuery,
     },
-    /// Wait for an event, or until then.
+    /// Wait for an event or a timeout.
     Wait {
-        /// When to look again; `None` when only an event helps.
+        /// When to take the next step, or `None` to wait for an event only.
         until: Option<Moment>,
-        /// What for.
+        /// A description of what the broker waits for, shown to operators.
         waits_for: String,
     },
-    /// Begin an epoch of its own; [`PreOnline::on_started_leading`] follows.
+    /// Start a new epoch, and call [`PreOnline::on_started_leading`] once it is saved.
     Lead,
-    /// Take part.
+    /// End the pre-online phase and go online.
     Online,
 }
 
-/// How far it is with one member.
+/// The stage of the exchange with one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     CompareLog,
-    /// The log grows to `until`; it had `end` at `since`.
+    /// The local log is catching up to the offset `until`. It last grew at the time `since`, to the offset `end`.
     CatchUp {
         until: PhysicalOffset,
         end: PhysicalOffset,
@@ -122,40 +125,41 @@ enum Stage {
     ConsumerOffsets,
 }
 
-/// The way of one broker into its group.
+/// The state machine of one broker's pre-online phase.
 #[derive(Debug)]
 pub struct PreOnline {
     own_id: BrokerId,
     awaited: AwaitedSlaves,
-    /// Slaves that have come by themselves, and where they take requests.
+    /// The slaves that have connected to the HA port, with their request addresses.
     on_handshake: BTreeMap<BrokerId, String>,
-    /// Until when it waits for slaves that nobody names.
+    /// When the master stops waiting for previous slaves that have not connected and that no NameServer reports.
     slave_wait_deadline: Option<Moment>,
-    /// Members whose log is not longer.
+    /// The members from whose logs there is nothing more to fetch.
     compared: BTreeSet<BrokerId>,
-    /// Whether it has begun an epoch, or is about to; a slave never does.
+    /// `Some(false)` while a master's new epoch is being started, and `Some(true)` once it is saved. `None` before
+    /// that, and always on a slave.
     leading: Option<bool>,
-    /// Members whose offsets are here.
+    /// The members whose metadata and offsets have been merged.
     done: BTreeSet<BrokerId>,
     current: Option<(BrokerId, Stage)>,
     is_query_in_flight: bool,
-    /// Whether the log has timers, of which a slave may have delivered some.
+    /// Whether the log contains timer messages, some of which a slave may have delivered.
     pub(super) has_timers: bool,
-    /// Its log may be shorter than it was.
+    /// Whether the master lost power, so that its log may be shorter than before.
     pub(super) has_lost_power: bool,
     retry_at: Moment,
     failure: Option<String>,
-    /// Who has failed so far, and who did last.
+    /// The members with which an attempt has failed. `failed_last` is the most recent of them.
     failed: BTreeSet<BrokerId>,
     failed_last: Option<BrokerId>,
-    /// How often in a row the log of a member did not grow.
+    /// The number of consecutive stalls of the catch-up with each member.
     stalls: BTreeMap<BrokerId, u32>,
-    /// How often each was told to step back.
+    /// The number of step-down requests sent to each member.
     step_downs: BTreeMap<BrokerId, u32>,
 }
 
 impl PreOnline {
-    /// The first step of the broker with this id.
+    /// Starts the pre-online phase of the broker with the id `own_id`.
     #[must_use]
     pub fn new(own_id: BrokerId, awaited: AwaitedSlaves) -> PreOnline {
         PreOnline {
@@ -179,7 +183,8 @@ impl PreOnline {
         }
     }
 
-    /// A slave has come to the port for the log, and may be asked at this address; without one it has nothing to give.
+    /// Records a slave that connected to the HA port and accepts requests at `address`. A slave without an address has
+    /// nothing to fetch and is no longer awaited.
     pub fn on_handshake(&mut self, slave: BrokerId, address: Option<String>) {
         match address {
             Some(address) => drop(self.on_handshake.insert(slave, address)),
@@ -187,13 +192,14 @@ impl PreOnline {
         }
     }
 
-    /// The slaves that it has compared its log with.
+    /// Returns the slaves whose logs the master has compared with its own.
     #[must_use]
     pub fn compared_slaves(&self) -> &BTreeSet<BrokerId> {
         &self.compared
     }
 
-    /// What to do now; `end` is that of the log, `linked` whether the log flows between this broker and that member.
+    /// Returns the next step. `end` is the end of the local log, and `linked` returns whether a replication link to the
+    /// given member is open.
     pub fn step(
         &mut self,
         now: Moment,
@@ -202,7 +208,7 @@ impl PreOnline {
         linked: impl Fn(BrokerId, &str) -> bool,
     ) -> Step {
         if members.is_none() && !self.awaited.without_member_group {
-            return self.wait(None, "a NameServer that says who is in the group");
+            return self.wait(None, "a NameServer to report the members of the group");
         }
         let until = *self.slave_wait_deadline.get_or_insert(now.plus(SLAVE_WAIT_MILLIS));
         let members = &self.known_members(now >= until, members);
@@ -215,7 +221,7 @@ impl PreOnline {
         let Some((member, address)) = self.next_member(members) else { return self.step_after_last_member(now, until) };
         let member_name = describe_member(member, address);
         if self.is_query_in_flight {
-            return self.wait(None, &format!("an answer of {member_name}"));
+            return self.wait(None, &format!("a response from {member_name}"));
         }
         if now < self.retry_at {
             return self.wait(Some(self.retry_at), &member_name);
@@ -223,14 +229,14 @@ impl PreOnline {
         let first = match (self.is_comparing_logs(), self.awaited.without_member_group) {
             (true, _) => Stage::CompareLog,
             (false, false) => Stage::ExchangeHaInfo,
-            // Who comes by itself needs not be told where the log is.
+            // A slave that connected by itself already knows the HA address.
             (false, true) => Stage::Topics,
         };
         let stage = self.current.filter(|(current, _)| *current == member).map_or(first, |(_, stage)| stage);
         self.step_with_member(now, (member, address), stage, end, linked(member, address))
     }
 
-    /// The next step with one member.
+    /// Returns the next step of the exchange with one member.
     fn step_with_member(
         &mut self,
         now: Moment,
@@ -252,12 +258,12 @@ impl PreOnline {
                     self.choose_resync_source(member);
                 }
                 self.current = Some((member, Stage::CatchUp { until, end, since }));
-                let waits_for = format!("what {member_name} has and this log has not, {} bytes", until - end);
+                let waits_for = format!("the missing part of the commit log from {member_name}, {} bytes", until - end);
                 return self.wait(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
             }
             Stage::CatchUp { .. } => {
                 self.on_stall(member);
-                self.fail(now, format!("the log does not grow for {} s", LINK_TIMEOUT_MILLIS / 1_000));
+                self.fail(now, format!("replication made no progress for {} s", LINK_TIMEOUT_MILLIS / 1_000));
                 return self.wait(Some(self.retry_at), &member_name);
             }
             Stage::AwaitLink { .. } if is_linked => match self.own_id {
@@ -265,11 +271,11 @@ impl PreOnline {
                 _ => return Step::Online,
             },
             Stage::AwaitLink { since } if now.since(since) >= LINK_TIMEOUT_MILLIS => {
-                self.fail(now, format!("the log does not flow after {} s", LINK_TIMEOUT_MILLIS / 1_000));
+                self.fail(now, format!("no replication link after {} s", LINK_TIMEOUT_MILLIS / 1_000));
                 return self.wait(Some(self.retry_at), &member_name);
             }
             Stage::AwaitLink { since } => {
-                let waits_for = format!("the log to flow between this broker and {member_name}");
+                let waits_for = format!("a replication link between this broker and {member_name}");
                 return self.wait(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
             }
             stage => stage,
@@ -280,7 +286,7 @@ impl PreOnline {
             Stage::CompareLog | Stage::CatchUp { .. } => PreOnlineQuery::Log,
             Stage::Topics => PreOnlineQuery::Topics,
             Stage::Groups => PreOnlineQuery::Groups,
-            Stage::StepDown => PreOnlineQuery::StepBack,
+            Stage::StepDown => PreOnlineQuery::StepDown,
             Stage::DelayOffsets => PreOnlineQuery::DelayOffsets,
             Stage::Timers => PreOnlineQuery::Timers,
             Stage::ConsumerOffsets => PreOnlineQuery::ConsumerOffsets,
@@ -289,12 +295,14 @@ impl PreOnline {
         Step::Query { member, address: address.to_owned(), query }
     }
 
-    /// Those that NameServers name, and those that have come by themselves. Of these one that has gone again may have gone for ever.
+    /// Returns the members that the NameServers report, plus the slaves that connected by themselves. After the
+    /// deadline, an unreported slave whose request failed is dropped, because it may never return. It is kept if a
+    /// resync may need it.
     fn known_members(&mut self, is_past_deadline: bool, reported: Option<&Members>) -> Members {
         let reported = reported.cloned().unwrap_or_default().0;
         if is_past_deadline && !self.is_query_in_flight {
-            let SlavesFile { needs_resync: gives_way, source, .. } = self.awaited.slaves;
-            let may_be_source = |slave: BrokerId| gives_way && source.is_none_or(|source| source == slave);
+            let SlavesFile { needs_resync, source, .. } = self.awaited.slaves;
+            let may_be_source = |slave: BrokerId| needs_resync && source.is_none_or(|source| source == slave);
             self.on_handshake.retain(|slave, _| {
                 reported.contains_key(slave) || !self.failed.contains(slave) || may_be_source(*slave)
             });
@@ -304,7 +312,9 @@ impl PreOnline {
         Members(members)
     }
 
-    /// What a member has more does not come: its log begins behind the end of this one, perhaps. It gives up nothing that this master has not.
+    /// Counts a stalled catch-up, and gives up on the member after `STALLS_MAX` stalls unless a resync is pending. One
+    /// possible cause is that the member's log starts after the end of the local log. The member keeps the messages
+    /// that this master lacks.
     fn on_stall(&mut self, member: BrokerId) {
         let stalls = self.stalls.entry(member).or_default();
         *stalls += 1;
@@ -315,52 +325,59 @@ impl PreOnline {
         if self.awaited.slaves.needs_resync {
             tracing::warn!(
                 member = member.0,
-                "the log of a slave, which counts, cannot be fetched; trying on. {CHANGE_SOURCE_HINT}"
+                "cannot fetch the commit log of the slave that this master resyncs from; retrying. {CHANGE_SOURCE_HINT}"
             );
         } else {
             tracing::warn!(
                 member = member.0,
-                "what a slave has more cannot be fetched, this master goes on without it"
+                "cannot fetch the part of the commit log that only a slave has; this master continues without it"
             );
             self.compared.insert(member);
         }
     }
 
-    /// The log has all that this member has.
+    /// Records that the local log contains everything in this member's log.
     fn mark_caught_up(&mut self, member: BrokerId) {
         self.choose_resync_source(member);
         self.compared.insert(member);
     }
 
-    /// The log has something of this member: of a master that gives way it is that member's or none.
+    /// Makes this member the source of a pending resync, unless there is one already. Once the log holds bytes from one
+    /// member, the rest must come from the same member.
     fn choose_resync_source(&mut self, member: BrokerId) {
         if self.awaited.slaves.needs_resync {
             self.awaited.slaves.source.get_or_insert(member);
         }
     }
 
-    /// Whose log a master that gives way has begun to copy.
+    /// Returns the slave from which a resyncing master has begun to replicate.
     #[must_use]
     pub fn resync_source(&self) -> Option<BrokerId> {
         self.awaited.slaves.source
     }
 
-    /// Whether this master can do nothing without something in the log of the member that it asks.
+    /// Returns whether this master is resyncing and the member being queried is, or may become, its source. An empty
+    /// log on that member is then an error.
     #[must_use]
     pub fn needs_source_log(&self) -> bool {
-        let SlavesFile { needs_resync: gives_way, source, .. } = self.awaited.slaves;
+        let SlavesFile { needs_resync, source, .. } = self.awaited.slaves;
         let may_be_source = |member: BrokerId| source.is_none_or(|source| source == member);
-        gives_way && self.is_comparing_logs() && self.current.is_some_and(|(member, _)| may_be_source(member))
+        needs_resync && self.is_comparing_logs() && self.current.is_some_and(|(member, _)| may_be_source(member))
     }
 
-    /// The member has answered, or not; [`PreOnlineQuery::Log`] with the end of its log when this one is to grow to there.
+    /// Handles the result of the last query. For [`PreOnlineQuery::Log`], `Ok(Some(end))` means that the local log must
+    /// catch up to `end`.
     pub fn on_response(&mut self, now: Moment, result: Result<Option<PhysicalOffset>, String>) {
         self.is_query_in_flight = false;
         let Some((member, stage)) = self.current else { return };
         match (result, stage) {
             (Err(reason), _) => {
                 if self.needs_source_log() && self.failure.as_ref() != Some(&reason) {
-                    tracing::warn!(member = member.0, reason, "this master gives way, and cannot copy a slave");
+                    tracing::warn!(
+                        member = member.0,
+                        reason,
+                        "this master must resync but cannot replicate from a slave; retrying"
+                    );
                 }
                 self.fail(now, reason);
             }
@@ -376,7 +393,7 @@ impl PreOnline {
                 self.current = Some((member, Stage::AwaitLink { since: now }));
             }
             (Ok(_), Stage::Topics) => self.current = Some((member, Stage::Groups)),
-            // Without NameServers that name the members nobody acts.
+            // If the NameServers do not report the members, no slave is an acting master, so none has to step down.
             (Ok(_), Stage::Groups)
                 if !self.awaited.without_member_group && self.step_downs.get(&member) != Some(&STEP_DOWNS_MAX) =>
             {
@@ -394,24 +411,24 @@ impl PreOnline {
         }
     }
 
-    /// Its epoch is on disk, and the log takes messages.
+    /// Records that the master's new epoch is on disk and that its log accepts messages.
     pub fn on_started_leading(&mut self) {
         self.leading = Some(true);
     }
 
-    /// Whether it has said [`Step::Lead`], and [`PreOnline::on_started_leading`] is still to come.
+    /// Returns whether [`Step::Lead`] was returned and [`PreOnline::on_started_leading`] has not been called yet.
     #[must_use]
     pub fn is_about_to_lead(&self) -> bool {
         self.leading == Some(false)
     }
 
-    /// Whether followers may be let in: what they have and this log has not is here.
+    /// Returns whether the master leads. It has then fetched what only its slaves had, so they may connect.
     #[must_use]
     pub fn is_leading(&self) -> bool {
         self.leading == Some(true)
     }
 
-    /// Whether it still compares logs.
+    /// Returns whether this is a master that is still comparing its log with those of its slaves.
     fn is_comparing_logs(&self) -> bool {
         self.own_id == BrokerId::MASTER && self.leading.is_none()
     }
@@ -421,25 +438,27 @@ impl PreOnline {
             return Step::Online;
         }
         if self.leading.is_none() {
-            let SlavesFile { ids, needs_resync: gives_way, source } = &self.awaited.slaves;
+            let SlavesFile { ids, needs_resync, source } = &self.awaited.slaves;
             match source {
-                None if *gives_way => return self.wait(None, "a slave whose copy of the log counts"),
+                None if *needs_resync => return self.wait(None, "a slave to resync the commit log from"),
                 Some(source) if !self.compared.contains(source) => {
-                    return self
-                        .wait(None, &format!("broker {source}, whose log it has begun to copy. {CHANGE_SOURCE_HINT}"));
+                    return self.wait(
+                        None,
+                        &format!("broker {source}, from which it has begun to resync. {CHANGE_SOURCE_HINT}"),
+                    );
                 }
                 _ => {}
             }
             if let Some(slave) = ids.difference(&self.compared).next().filter(|_| now < until) {
-                return self.wait(Some(until), &format!("broker {slave}, which followed this master before"));
+                return self.wait(Some(until), &format!("broker {slave}, a previous slave of this master"));
             }
             self.leading = Some(false);
             return Step::Lead;
         }
-        self.wait(None, "its epoch on disk")
+        self.wait(None, "its epoch to be saved to disk")
     }
 
-    /// Whom to turn to: a master to each of the others, a slave to its master.
+    /// Returns the next member to contact. A master contacts every other member, and a slave only its master.
     fn next_member<'a>(&self, members: &'a Members) -> Option<(BrokerId, &'a str)> {
         if self.leading == Some(false) {
             return None;
@@ -447,7 +466,8 @@ impl PreOnline {
         let finished = if self.is_comparing_logs() { &self.compared } else { &self.done };
         let mut others = members.0.iter().filter(|(id, _)| **id != self.own_id && !finished.contains(id));
         let found = match self.own_id {
-            // Whoever has a log will do: one that has none, or has gone, holds up nobody.
+            // Any slave with a log can be the resync source. Try them in turn, so that an empty or unreachable one does
+            // not block the resync.
             BrokerId::MASTER if self.awaited.slaves.needs_resync => {
                 others.clone().find(|(id, _)| Some(**id) > self.failed_last).or_else(|| others.next())
             }

@@ -1,4 +1,4 @@
-//! The steps of masters and slaves that join, event by event.
+//! Tests of the pre-online steps of masters and slaves, event by event.
 
 use super::*;
 
@@ -6,12 +6,12 @@ fn members(ids: &[i64]) -> Members {
     Members(ids.iter().map(|id| (BrokerId(*id), format!("h{id}"))).collect())
 }
 
-/// One event and what follows from it.
+/// An input to the state machine.
 enum Event {
     At(i64),
-    /// The log has grown to there.
+    /// The local log has grown to this offset.
     LogEnd(i64),
-    /// 1007 was answered: the member's log ends there.
+    /// The member responded to request 1007 with a longer log, which ends at this offset.
     LongerLog(i64),
     Leads,
     Members(&'static [i64]),
@@ -22,7 +22,7 @@ enum Event {
 
 use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, Members as Known, Response};
 
-/// After each event the steps until it waits, shown shortly.
+/// Applies each event in turn, and compares a short description of the next step with the expected text.
 fn check(own: i64, events: &[(Event, &str)]) {
     let mut pre_online = PreOnline::new(BrokerId(own), AwaitedSlaves::default());
     let (mut now, mut known, mut links, mut log) = (Moment(0), None, &[][..], PhysicalOffset(100));
@@ -39,7 +39,7 @@ fn check(own: i64, events: &[(Event, &str)]) {
         }
         let step = pre_online.step(now, known.as_ref(), log, |id, _| links.contains(&id.0));
         let actual = match step {
-            Step::Query { member, address, query: question } => format!("{question:?} {member} {address}"),
+            Step::Query { member, address, query } => format!("{query:?} {member} {address}"),
             Step::Wait { until, waits_for } => format!("{} {waits_for}", until.map_or(-1, |until| until.0)),
             Step::Lead => "lead".to_owned(),
             Step::Online => "online".to_owned(),
@@ -53,23 +53,23 @@ fn a_master_takes_over_the_state_of_each_slave() {
     check(
         0,
         &[
-            (At(0), "-1 a NameServer that says who is in the group"),
+            (At(0), "-1 a NameServer to report the members of the group"),
             (Known(&[0, 1, 2]), "Log 1 h1"),
             (Response, "Log 2 h2"),
             (Response, "lead"),
-            (At(0), "-1 its epoch on disk"),
+            (At(0), "-1 its epoch to be saved to disk"),
             (Leads, "Exchange 1 h1"),
-            (At(1), "-1 an answer of broker 1 at h1"),
-            (Response, "10001 the log to flow between this broker and broker 1 at h1"),
+            (At(1), "-1 a response from broker 1 at h1"),
+            (Response, "10001 a replication link between this broker and broker 1 at h1"),
             (Linked(&[1]), "Topics 1 h1"),
             (Response, "Groups 1 h1"),
-            (Response, "StepBack 1 h1"),
+            (Response, "StepDown 1 h1"),
             (Response, "DelayOffsets 1 h1"),
             (Response, "ConsumerOffsets 1 h1"),
             (Response, "Exchange 2 h2"),
             (Failure, "1001 broker 2 at h2 (refused)"),
             (At(1_001), "Exchange 2 h2"),
-            // It has died meanwhile.
+            // Broker 2 has died in the meantime.
             (Known(&[1]), "online"),
         ],
     );
@@ -85,8 +85,8 @@ fn a_failing_master_sends_a_limited_number_of_step_downs() {
             Step::Query { query: PreOnlineQuery::ConsumerOffsets, .. } => {
                 pre_online.on_response(now, Err("late".to_owned()))
             }
-            Step::Query { query: question, .. } => {
-                step_downs += u32::from(question == PreOnlineQuery::StepBack);
+            Step::Query { query, .. } => {
+                step_downs += u32::from(query == PreOnlineQuery::StepDown);
                 pre_online.on_response(now, Ok(None));
             }
             step => panic!("{step:?}"),
@@ -101,12 +101,12 @@ fn a_slave_waits_only_for_its_master() {
         2,
         &[
             (Known(&[0, 1]), "Exchange 0 h0"),
-            (Response, "10000 the log to flow between this broker and broker 0 at h0"),
-            (At(10_000), "11000 broker 0 at h0 (the log does not flow after 10 s)"),
+            (Response, "10000 a replication link between this broker and broker 0 at h0"),
+            (At(10_000), "11000 broker 0 at h0 (no replication link after 10 s)"),
             (At(11_000), "Exchange 0 h0"),
             (
                 Response,
-                "21000 the log to flow between this broker and broker 0 at h0 (the log does not flow after 10 s)",
+                "21000 a replication link between this broker and broker 0 at h0 (no replication link after 10 s)",
             ),
             (Linked(&[0]), "online"),
         ],
@@ -114,16 +114,16 @@ fn a_slave_waits_only_for_its_master() {
     check(2, &[(Known(&[1]), "online")]);
 }
 
-/// A master that no NameServer tells of others; `file` says which slaves it had.
+/// Creates a master that gets no member list from the NameServers. `file` is the content of its `slaves` file.
 fn master_with_slaves_file(file: &str) -> PreOnline {
     let slaves = SlavesFile::from_file(file.as_bytes());
     PreOnline::new(BrokerId::MASTER, AwaitedSlaves { slaves, without_member_group: true })
 }
 
-/// What it does at `now`, when its log ends at `end`.
+/// Describes the master's step at the time `now`, when its log ends at `end`.
 fn step_at(pre_online: &mut PreOnline, now: i64, end: i64) -> String {
     match pre_online.step(Moment(now), None, PhysicalOffset(end), |_, _| false) {
-        Step::Query { member, query: question, .. } => format!("{question:?} {member}"),
+        Step::Query { member, query, .. } => format!("{query:?} {member}"),
         Step::Wait { until, .. } => format!("{:?}", until.map(|until| until.0)),
         step => format!("{step:?}"),
     }
@@ -141,8 +141,8 @@ fn a_master_without_a_member_group_waits_for_known_slaves_until_the_deadline() {
     connected.on_handshake(BrokerId(2), None);
     assert_eq!(step(&mut connected, 30), "Lead");
     connected.on_started_leading();
-    for question in ["Topics 1", "Groups 1", "DelayOffsets 1", "ConsumerOffsets 1"] {
-        assert_eq!(step(&mut connected, 40), question);
+    for query in ["Topics 1", "Groups 1", "DelayOffsets 1", "ConsumerOffsets 1"] {
+        assert_eq!(step(&mut connected, 40), query);
         connected.on_response(Moment(40), Ok(None));
     }
     assert_eq!(step(&mut connected, 50), "Online");
@@ -159,7 +159,7 @@ fn a_master_without_a_member_group_waits_for_known_slaves_until_the_deadline() {
     gone.on_response(Moment(5_000), Err("refused".to_owned()));
     assert_eq!(step(&mut gone, 5_000), "Lead");
 
-    // The log of the first one begins too late to be fetched; that is no word on the second.
+    // The first slave's log starts too late to be fetched. The second slave must still be queried.
     let mut second = master_with_slaves_file("1\n2\n");
     for slave in [1, 2] {
         second.on_handshake(BrokerId(slave), Some(format!("h{slave}")));
@@ -176,7 +176,7 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     let longer = |end| Ok(Some(PhysicalOffset(end)));
     let at = |id: i64| Some(format!("h{id}"));
 
-    // One slave has nothing either, the other one's log does not come.
+    // Slave 1 has no log either, and replication from slave 2 keeps stalling.
     let mut pre_online = master_with_slaves_file("*\n1\n2\n");
     assert_eq!([step_at(&mut pre_online, 0, 0), step_at(&mut pre_online, 60_000, 0)], ["None", "None"]);
     pre_online.on_handshake(BrokerId(1), at(1));
@@ -200,7 +200,8 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     }
     assert_eq!(pre_online.resync_source(), Some(BrokerId(2)));
 
-    // It is started again in the middle, and the slave is late. The other one has less.
+    // The master restarts in the middle of the resync, and its source, slave 2, connects late. Slave 1 has a shorter
+    // log.
     let mut restarted = master_with_slaves_file("*\n*2\n1\n2\n");
     assert_eq!([step_at(&mut restarted, 0, 400), step_at(&mut restarted, 60_000, 400)], ["None", "None"]);
     restarted.on_handshake(BrokerId(1), at(1));
@@ -222,7 +223,7 @@ fn progress_resets_the_stall_count() {
         pre_online.step(Moment(now), Some(&known), PhysicalOffset(end), |_, _| false)
     };
     let mut now = 0;
-    // Three pauses with progress before each, then two without.
+    // Three stalls that each follow progress, then two stalls without progress.
     for (round, end) in [10, 20, 30, 40, 40].into_iter().enumerate() {
         assert!(matches!(step(&mut pre_online, now, end), Step::Query { query: PreOnlineQuery::Log, .. }), "{round}");
         pre_online.on_response(Moment(now), Ok(Some(PhysicalOffset(100))));
@@ -238,7 +239,7 @@ fn progress_resets_the_stall_count() {
 #[test]
 fn a_master_without_other_members_leads_at_once() {
     check(0, &[(Known(&[]), "lead"), (Leads, "online")]);
-    // Its own registration of before.
+    // The only reported member is the master's own registration from before the restart.
     check(0, &[(Known(&[0]), "lead"), (Leads, "online")]);
 }
 
@@ -248,14 +249,15 @@ fn a_master_catches_up_with_a_longer_slave_log() {
         0,
         &[
             (Known(&[1, 2]), "Log 1 h1"),
-            (LongerLog(300), "10000 what broker 1 at h1 has and this log has not, 200 bytes"),
-            (At(9_000), "10000 what broker 1 at h1 has and this log has not, 200 bytes"),
-            (LogEnd(200), "19000 what broker 1 at h1 has and this log has not, 100 bytes"),
-            (At(19_000), "20000 broker 1 at h1 (the log does not grow for 10 s)"),
+            (LongerLog(300), "10000 the missing part of the commit log from broker 1 at h1, 200 bytes"),
+            (At(9_000), "10000 the missing part of the commit log from broker 1 at h1, 200 bytes"),
+            (LogEnd(200), "19000 the missing part of the commit log from broker 1 at h1, 100 bytes"),
+            (At(19_000), "20000 broker 1 at h1 (replication made no progress for 10 s)"),
             (At(20_000), "Log 1 h1"),
             (
                 LongerLog(300),
-                "30000 what broker 1 at h1 has and this log has not, 100 bytes (the log does not grow for 10 s)",
+                "30000 the missing part of the commit log from broker 1 at h1, 100 bytes (replication made no \
+                 progress for 10 s)",
             ),
             (LogEnd(300), "Log 2 h2"),
             (Response, "lead"),

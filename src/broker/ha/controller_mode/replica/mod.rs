@@ -1,4 +1,4 @@
-//! The role of a replica, and how it follows what the Controller decides.
+//! The role state machine of a replica, which follows the Controller's decisions.
 
 mod queries;
 
@@ -16,34 +16,35 @@ use crate::protocol::headers::lease::{ReplicaGreeting, ReplicaReport};
 use crate::protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 
-/// A slave without a link asks its master again after this long: while that is being promoted, and otherwise.
+/// How long a slave without a link waits before it requests the HA address again, if the master is still being
+/// promoted. The next constant applies in all other cases.
 const PROMOTING_RETRY_MILLIS: i64 = 20;
 const MASTER_QUERY_RETRY_MILLIS: i64 = 250;
 
-/// A master that is to stop waits no longer for its slaves and for the Controller.
+/// How long a master that is shutting down waits for its slaves and for the Controller.
 const SHUTDOWN_TIMEOUT_MILLIS: i64 = 2_000;
 
-/// What a replica has to know of its broker.
+/// The state of the broker that a replica bases its decisions on.
 pub(super) struct BrokerState<'a> {
     pub ends: LogEnds,
-    /// Up to where the log is as safe as the flush mode promises.
+    /// The offset up to which the log is as durable as `flushDiskType` requires.
     pub durable: PhysicalOffset,
-    /// The epoch of its last byte.
+    /// The epoch of the last byte in the log.
     pub last_epoch: Term,
-    /// The newest in its epoch file.
+    /// The newest epoch in the epoch file.
     pub newest_epoch: Term,
     pub epochs_saved: bool,
     pub has_disk_space: bool,
     pub is_linked: bool,
     pub links: &'a [SlaveLink],
     pub has_waiting_producers: bool,
-    /// The slaves have the last tables of a master that hands over.
+    /// Whether the slaves have fetched the final metadata of this master during a handover.
     pub metadata_replicated: bool,
 }
 
 #[derive(Debug)]
 enum RoleState {
-    /// There is no master, or this one has resigned.
+    /// The group has no master, or this replica has resigned as master.
     Waiting,
     Slave(Slave),
     Master(Box<Master>),
@@ -51,16 +52,16 @@ enum RoleState {
 
 #[derive(Debug, Default)]
 struct Slave {
-    /// Where the master's log is, and whether it is Java's.
+    /// The master's HA address, and whether the master is a Java broker.
     source: Option<(String, bool)>,
-    /// When to ask for that, unless it is linked; `None` while a question is under way.
+    /// When to request the HA address if there is no link. `None` while a request is in flight.
     next_query_at: Option<Moment>,
     is_linked: bool,
-    /// Where the master's log ended when the link was made.
+    /// The end of the master's log when the link was established.
     master_end: Option<PhysicalOffset>,
 }
 
-/// A broker under a Controller.
+/// The state of a broker in Controller mode.
 #[derive(Debug)]
 pub struct Replica {
     mode: ControllerMode,
@@ -69,27 +70,30 @@ pub struct Replica {
     incarnation: i64,
     now: Moment,
     session: ControllerSession,
-    /// What the Controller has said last.
+    /// The latest assignment from the Controller.
     assignment: Option<Assignment>,
     role_state: RoleState,
     has_had_role: bool,
-    /// It will not lead in this epoch or an earlier one, as the Controller was told.
+    /// The newest epoch in which this replica will not lead, as reported to the Controller. The same holds for all
+    /// earlier epochs.
     spent_epoch: Term,
     suspects_log_loss: bool,
-    /// It does not lead before then.
+    /// The replica has promised not to lead before this time.
     promised_until: Moment,
-    /// Whether this life has promised that, or only supposes that the last one has.
+    /// Whether this incarnation gave a promise. If not, `promised_until` only covers a promise that the previous
+    /// incarnation may have given.
     has_promised: bool,
-    /// What consumers may see.
+    /// The confirm offset, up to which consumers may read the log.
     confirmed: PhysicalOffset,
-    /// How far the log is synced, and since when more has waited for that.
+    /// The flushed offset, and since when later data has been waiting to be flushed.
     flush_progress: (PhysicalOffset, Moment),
-    /// It is to stop, then at the latest.
+    /// The latest time to stop, once a shutdown has begun.
     shutdown_deadline: Option<Moment>,
 }
 
 impl Replica {
-    /// Of a broker that starts, with what its files say; `seed` tells this life from others.
+    /// Creates the replica of a starting broker from the content of its files. `seed` distinguishes this incarnation
+    /// from others.
     pub(in crate::broker) fn new(
         (config, mode): (&Broker, &ControllerMode),
         (identity, suspects_log_loss): (Option<Identity>, bool),
@@ -102,7 +106,7 @@ impl Replica {
             min_in_sync: config.replication.min_in_sync as usize,
             incarnation: seed.cast_signed(),
             now,
-            // Its last life may have promised something with its last breath.
+            // The previous incarnation may have given a promise just before it ended.
             promised_until: now.plus(if identity.is_some() { PROMISE_MILLIS } else { 0 }),
             has_promised: false,
             session: ControllerSession::new((config, mode), identity, now),
@@ -117,7 +121,7 @@ impl Replica {
         }
     }
 
-    /// Everything that follows happens then.
+    /// Sets the current time for the calls that follow.
     pub(in crate::broker) fn set_time(&mut self, now: Moment) {
         self.now = now;
     }
@@ -125,13 +129,15 @@ impl Replica {
     pub(super) fn tick(&mut self, broker_state: &BrokerState<'_>, effects: &mut Vec<Effect>) {
         let (now, is_disk_stalled) = (self.now, self.check_disk_stall(broker_state.ends, effects));
         if let RoleState::Master(master) = &mut self.role_state {
-            // Ours knows whether another one is better off, and asks for it.
+            // Only under a Java Controller does the master decide this itself. The mqcontainer Controller knows whether
+            // another replica is healthier, and requests the handover.
             if is_disk_stalled && self.session.is_java() && !master.set.agreed().is_empty() {
                 master.hand_over(now);
             }
             master.tick(now, broker_state, &self.session, effects);
             if master.phase == Phase::Leading {
-                // Slaves may sync before their master does, and it may be elected again without what it had not synced.
+                // Slaves may flush before their master does. The master could then crash and be re-elected without its
+                // unflushed data, so confirm only what is durable here.
                 let replicated_to_all = master.set.confirmed().min(broker_state.durable);
                 self.confirmed = if self.mode.all_ack { replicated_to_all } else { broker_state.ends.written };
             }
@@ -171,7 +177,8 @@ impl Replica {
         }
     }
 
-    /// Whether the disk hangs. What has waited for one heartbeat timeout is synced, which may take another.
+    /// Returns whether the disk is stalled. Data that is unflushed for one heartbeat timeout triggers a flush, which
+    /// may take one more timeout before the disk counts as stalled.
     fn check_disk_stall(&mut self, ends: LogEnds, effects: &mut Vec<Effect>) -> bool {
         if ends.flushed != self.flush_progress.0 || ends.flushed == ends.written {
             self.flush_progress = (ends.flushed, self.now);
@@ -202,9 +209,11 @@ impl Replica {
         ReplicaGreeting { broker_id, master_epoch: self.term().0, address: Some(&self.address), promise, releases }
     }
 
-    /// Another replica of ours asks where the log is, or for a promise; the answer.
+    /// Handles another mqcontainer replica's request for the HA address or for a promise, and returns the response
+    /// fields.
     pub(super) fn on_greeting(&mut self, peer: &ReplicaGreeting<'_>) -> ReplicaGreeting<'_> {
-        // After a restart only the log says that this master was replaced long ago. Java's Controller does not count as the log does.
+        // After a restart, only the epochs in the log show that the requesting master was replaced long ago. They are
+        // ignored under a Java Controller, whose epoch numbers can differ from those in the log.
         let is_under_java = self.session.is_java() && self.assignment.is_some();
         let newest = if is_under_java { self.term() } else { self.term().max(self.spent_epoch) };
         let promises = peer.promise && peer.master_epoch >= newest.0 && self.as_master().is_none();
@@ -220,7 +229,8 @@ impl Replica {
         self.greeting(promises)
     }
 
-    /// The Controller has news. It is fetched, not believed: a notice may be of any age.
+    /// Sends a heartbeat at once to fetch the current assignment. The content of a notification is never applied
+    /// directly, because it may be outdated.
     pub(super) fn heartbeat_now(&mut self) {
         self.session.heartbeat_now(self.now);
     }
@@ -277,7 +287,8 @@ impl Replica {
                 let is_promoting = response.is_some() && source.is_none();
                 slave.next_query_at =
                     Some(self.now.plus(if is_promoting { PROMOTING_RETRY_MILLIS } else { MASTER_QUERY_RETRY_MILLIS }));
-                // In a rolling restart it may be the next master within its first second.
+                // Drop the promise assumed at startup if the master allows it. In a rolling restart, this replica may
+                // have to become master within its first second.
                 let releases =
                     |response: Command| ReplicaGreeting::decode(&response.ext).is_ok_and(|master| master.releases);
                 if source.is_some() && !self.has_promised && response.is_some_and(releases) {
@@ -295,7 +306,7 @@ impl Replica {
     fn apply_assignment(&mut self, assignment: Assignment, effects: &mut Vec<Effect>) {
         if self.assignment.is_none() || assignment.epoch > self.term() {
             let (epoch, master) = (assignment.epoch, &assignment.master);
-            tracing::info!(broker = self.session.broker_name(), replica = ?self.id(), %epoch, ?master, "the Controller has decided");
+            tracing::info!(broker = self.session.broker_name(), replica = ?self.id(), %epoch, ?master, "received a new master assignment from the Controller");
             let role_state = match master {
                 Some((id, _)) if Some(*id) != self.id() => {
                     RoleState::Slave(Slave { next_query_at: Some(self.now), ..Slave::default() })
@@ -314,7 +325,8 @@ impl Replica {
         self.assignment = Some(assignment);
     }
 
-    /// Whether this life was elected: an earlier one may have had more in its log, or have written in that epoch.
+    /// Returns whether this incarnation may act on its election. An election of an earlier incarnation does not count,
+    /// because that one may have had a longer log or have written in the epoch.
     fn accepts_election(&self, assignment: &Assignment) -> bool {
         let is_this_incarnation = match self.session.is_java() {
             true => self.assignment.is_some(),
@@ -332,7 +344,7 @@ impl Replica {
         effects.push(Effect::Follow);
     }
 
-    /// The broker is to stop: a master hands over.
+    /// Begins a graceful shutdown. A master starts to hand over its role.
     pub(super) fn begin_shutdown(&mut self) {
         self.shutdown_deadline.get_or_insert(self.now.plus(SHUTDOWN_TIMEOUT_MILLIS));
         if let RoleState::Master(master) = &mut self.role_state {
@@ -340,27 +352,28 @@ impl Replica {
         }
     }
 
-    /// The broker ends now.
+    /// Gives up the current role, because the broker stops now.
     pub(super) fn finish_shutdown(&mut self, effects: &mut Vec<Effect>) {
         self.shutdown_deadline = Some(self.now);
         self.enter_role(RoleState::Waiting, effects);
     }
 
-    /// Whether a broker that is to stop has nothing more to wait for.
+    /// Returns whether a shutdown has begun and has nothing more to wait for.
     #[must_use]
     pub fn is_ready_to_stop(&self) -> bool {
         let is_replaced = !self.is_assigned_master() || self.as_master().is_none() && self.session.leader().is_none();
         self.shutdown_deadline.is_some_and(|at| self.now >= at || is_replaced)
     }
 
-    /// The log is its own from there on.
+    /// Records that the store was promoted, and that this master writes the log from `start` on.
     pub(super) fn on_log_promoted(&mut self, start: PhysicalOffset) {
         if let RoleState::Master(master) = &mut self.role_state {
             (master.phase, master.start) = (Phase::SavingEpoch(self.now), start);
         }
     }
 
-    /// The first record of an epoch was appended; whether it leads because of that.
+    /// Records that the first record of the epoch `term` was appended. Returns whether this made the replica the
+    /// leading master.
     pub(super) fn on_marker_appended(&mut self, term: Term) -> bool {
         let is_awaited = term == self.term() && self.phase() == Some(Phase::AppendingMarker);
         if let (true, RoleState::Master(master)) = (is_awaited, &mut self.role_state) {
@@ -369,14 +382,14 @@ impl Replica {
         is_awaited
     }
 
-    /// The log agrees with the master's, which ended there.
+    /// Records that the local log is consistent with the master's, which ended at `end` when they were compared.
     pub(in crate::broker) fn on_log_compared(&mut self, term: Term, end: PhysicalOffset) {
         if let (true, RoleState::Slave(slave)) = (self.is_following_in(term), &mut self.role_state) {
             slave.master_end = Some(end);
         }
     }
 
-    /// The master says that consumers may see the log up to there.
+    /// Sets the master's confirm offset, up to which consumers may read the log.
     pub(super) fn set_confirm_offset(&mut self, end: PhysicalOffset) {
         self.confirmed = end;
     }
@@ -393,7 +406,8 @@ impl Replica {
     }
 }
 
-/// Where the master of this epoch has its log, and whether it is Java's; none while whoever answers is not that master.
+/// Returns the HA address of the master of `term`, and whether it is a Java broker. Returns `None` if the responding
+/// broker is not that master yet.
 fn parse_ha_source(response: &Command, term: Term) -> Option<(String, bool)> {
     let address =
         ExchangeHaInfo::decode(&response.ext).ok()?.master_ha_address.filter(|address| !address.is_empty())?;

@@ -1,4 +1,4 @@
-//! What the rest of the broker asks its replica. Nothing here changes it.
+//! Read-only queries about a replica, for the rest of the broker.
 
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use crate::replication::ack::NotEnoughReplicas;
 use crate::replication::sender::ControllerModeState;
 
 impl Replica {
-    /// The id that the Controller has given it.
+    /// Returns the id that the Controller assigned to this replica.
     #[must_use]
     pub fn id(&self) -> Option<BrokerId> {
         self.session.id()
     }
 
-    /// The master epoch that it obeys.
+    /// Returns the master epoch of the latest assignment.
     #[must_use]
     pub fn term(&self) -> Term {
         self.assignment.as_ref().map_or(Term(0), |assignment| assignment.epoch)
@@ -40,19 +40,20 @@ impl Replica {
         self.as_master().map(|master| master.phase)
     }
 
-    /// Whether it has the role of the master.
+    /// Returns whether this replica is the master and has finished its promotion.
     #[must_use]
     pub fn is_leading(&self) -> bool {
         self.phase() == Some(Phase::Leading)
     }
 
-    /// Whether it would take a message then, because nobody else can.
+    /// Returns whether this replica may accept messages at the time `now`, because no other replica can.
     #[must_use]
     pub fn may_write(&self, now: Moment) -> bool {
         self.as_master().is_some_and(|master| master.may_write(now))
     }
 
-    /// Whether it leads and shows all that earlier masters may have shown, when so much is dispatched.
+    /// Returns whether this replica leads and `dispatched` covers everything that earlier masters may have made visible
+    /// to consumers.
     pub(in crate::broker) fn has_dispatched_earlier_epochs(&self, dispatched: PhysicalOffset) -> bool {
         self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.start)
     }
@@ -61,12 +62,12 @@ impl Replica {
         self.phase() == Some(Phase::Promoting) && self.now >= self.promised_until
     }
 
-    /// Whether what a link of this term brings belongs into the log.
+    /// Returns whether this replica is a slave that accepts data from a link of `link_term`.
     pub(in crate::broker) fn is_following_in(&self, link_term: Term) -> bool {
         matches!(self.role_state, RoleState::Slave(_)) && link_term == self.term()
     }
 
-    /// Where the master is that it follows, once that has answered.
+    /// Returns the addresses of this slave's master. They are empty until the master has reported its HA address.
     pub(crate) fn master(&self) -> Upstream {
         let RoleState::Slave(Slave { source: Some((ha_address, _)), .. }) = &self.role_state else {
             return Upstream::default();
@@ -75,7 +76,7 @@ impl Replica {
         Upstream { address, ha_address: Some(ha_address.clone()), local_link: None }
     }
 
-    /// What its links have to know.
+    /// Returns the state that the replication links need.
     pub(in crate::broker) fn replication_state(&self) -> ControllerModeState {
         ControllerModeState {
             id: self.id().unwrap_or_default(),
@@ -86,7 +87,8 @@ impl Replica {
         }
     }
 
-    /// The slaves that a message waits for, when the configuration wants so many copies (Java: `CommitLog.asyncPutMessage`).
+    /// Returns how many slaves must acknowledge a message if the configuration requires `replicas` replicas (Java:
+    /// `CommitLog.asyncPutMessage`).
     pub(in crate::broker) fn required_slave_acks(
         &self,
         replicas: usize,
@@ -100,7 +102,8 @@ impl Replica {
         Ok(if self.mode.all_ack { ALL_IN_SYNC_STATE_SET } else { replicas.saturating_sub(1) })
     }
 
-    /// Up to where so many slaves of the set have the log.
+    /// Returns the offset up to which at least `slaves` slaves of the SyncStateSet have the log, or `None` if this
+    /// replica is not the master.
     pub(in crate::broker) fn offset_replicated_to(&self, slaves: usize) -> Option<PhysicalOffset> {
         let set = &self.as_master()?.set;
         Some(match slaves {
@@ -110,7 +113,7 @@ impl Replica {
         })
     }
 
-    /// What it waits for before it serves anybody.
+    /// Describes what a starting replica waits for before it serves clients. Returns `None` once it has had a role.
     pub(in crate::broker) fn startup_blocker(&self) -> Option<String> {
         Some(match (self.session.last_error(), &self.assignment) {
             _ if self.has_had_role => return None,
@@ -120,7 +123,7 @@ impl Replica {
         })
     }
 
-    /// What the container is told.
+    /// Returns the status that is reported to the container.
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
         let mut sync_state_set: ReplicaIds = match self.as_master() {

@@ -1,7 +1,8 @@
-//! Questions about the ends of queues that come before a member of a DLedger group can answer them.
+//! Handling of queries for the max offsets of queues that arrive before a DLedger member knows those offsets.
 //!
-//! Right after a start it has not shown all that its group has committed: its queues end where it began, and a new group would begin there.
-//! NameServers may still name it as the leader it was. So these questions wait until it has shown what was committed before the present term.
+//! Right after startup, a member has not dispatched everything that its group has committed. Its max offsets are too
+//! low, and a new consumer group would start there. The NameServers may still list it as the leader from before the
+//! restart. Such queries therefore wait until the member has dispatched everything committed before the current term.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
@@ -15,7 +16,7 @@ use crate::protocol::ids::{Millis, Moment};
 use crate::protocol::requests::Requirement;
 
 impl Core {
-    /// Answers questions that have waited, all of them or those that have waited too long.
+    /// Handles all waiting queries once the max offsets are known. Until then, rejects those that have timed out.
     pub(in crate::broker) fn process_deferred_queries(&mut self, now: Millis, actions: &mut Vec<Action>) {
         if self.deferred_queries.is_empty() {
             return;
@@ -32,7 +33,8 @@ impl Core {
 }
 
 impl Leadership {
-    /// Whether the first record of the present term is shown, and with it all that was committed before.
+    /// Returns whether the first record of the current term has been dispatched, and with it everything committed
+    /// earlier.
     fn knows_max_offsets(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.replica() {
             return !replica.is_leading() || replica.has_dispatched_earlier_epochs(turn.view.dispatched());
@@ -45,7 +47,7 @@ impl Leadership {
     }
 }
 
-/// Whether the question is about the end of a queue that may be another one here than in the group.
+/// Returns whether the request depends on a queue's max offset, which this broker may not know correctly yet.
 pub(crate) fn must_defer_query(
     consumption: &Consumption,
     leadership: &Leadership,
@@ -66,7 +68,7 @@ pub(crate) fn must_defer_query(
     needs_max_offset && !leadership.knows_max_offsets(turn)
 }
 
-/// When [`Core::process_deferred_queries`] has something to do.
+/// Returns when [`Core::process_deferred_queries`] must next run.
 pub(in crate::broker) fn deferred_queries_deadline(
     leadership: &Leadership,
     deferred_queries: &DeferredQueries,

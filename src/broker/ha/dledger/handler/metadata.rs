@@ -1,27 +1,36 @@
-//! Topics and groups of a DLedger group: each change is a record of the log, committed with what depends on it and before it.
+//! Replication of topics and consumer groups in a DLedger group. Each change is a record in the commit log, ahead of
+//! the messages that depend on it, so it is committed no later than they are.
 //!
 //! ```text
-//! leader:  request -> table + step -> record, before the message that needs it -> committed: whoever asked is answered
-//!                       '-- not stored, or leads no more: the step is undone     '-> dispatched: the step is settled, the file follows
-//! member:  record dispatched ---------------------------------------------------------------> table, the file follows
-//! elected: the records that are not dispatched yet are steps before the first request comes
-//! start:   table of the file + the records behind its position
+//! leader:   request -> pending change in the table -> record, before any message that needs it -> committed: respond
+//!                        '-- append fails, or step-down: the change is undone     '-> dispatched: the change is final, the file is saved
+//! follower: record dispatched -----------------------------------------------------> table updated, the file is saved
+//! elected:  records that are not dispatched yet become pending changes before the first request
+//! startup:  table from the file + the records after its position
 //! ```
 //!
-//! The position of a table is the state version in its file: every committed change before it is in the table, none behind it is. So it does not
-//! matter how old the file is, as long as the log still has what comes behind; files of the log that it needs are kept (`Store::retain_from`).
+//! The position of a table is the state version in its file. The table contains every committed change before that
+//! commit log offset, and none after it. The age of the file therefore does not matter as long as the log still has the
+//! later records. The commit log files that contain them are retained (`Store::retain_from`).
 //!
-//! What wins: the log. A whole table that a member copies from a leader counts only when its position is not before the own one; it
-//! holds no steps, so it holds nothing that is not committed, however old the leader is. Copies are needed for what is not in the log: the
-//! tables of a directory that was a master's or a slave's (position 0), and changes whose records retention has deleted; an empty member takes no
-//! log that begins late before it has them. At the same position the copy wins: all members end with the tables of the one that was elected. So of
-//! a directory that was a master's everything is there that the first leader's file had, and topics of its messages besides.
+//! The log takes precedence. A member adopts a whole table fetched from a leader only if its position is not before
+//! that of the local table. A fetched table contains no pending changes, so it has nothing uncommitted, even if it
+//! comes from an outdated leader. Fetching is needed for what is not in the log: the tables of a store that belonged to
+//! a master or slave (position 0), and changes whose records retention has deleted. An empty member accepts a log that
+//! starts at a nonzero offset only after it has fetched the tables. At equal positions the fetched table wins, so all
+//! members end up with the tables of the elected member. A store converted from a master thus keeps everything in the
+//! first leader's files, plus the topics of its messages.
 //!
-//! A deleted topic loses its queues where its record is dispatched, on each member, in recovery too. Until then its leader
-//! takes no message for it, or numbers would be given from a queue that is about to go.
+//! Each member removes the queues of a deleted topic when it dispatches the record, also during recovery. Until then
+//! the leader accepts no message for the topic, because the message would get a queue offset from a queue that is about
+//! to be removed.
 //!
-//! Invariants: nothing of a table is acknowledged before its record is committed; the steps of a member that does not lead are none; the file
-//! holds only what is committed. Must not know: what a request means.
+//! Invariants:
+//! - No change is acknowledged before its record is committed.
+//! - A member that does not lead has no pending changes.
+//! - The files contain only committed changes.
+//!
+//! This module does not interpret requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,7 +61,8 @@ use crate::protocol::topic_name;
 use crate::store::{Append, Appended, ReadError, ReadMode};
 
 impl Core {
-    /// The oldest change that is in no file but the log: the log must keep it.
+    /// Returns the offset of the oldest change that has not been saved to a metadata file. Retention must keep the log
+    /// from there on.
     #[must_use]
     pub fn oldest_unsaved_metadata_change(&self) -> Option<PhysicalOffset> {
         self.metadata
@@ -64,7 +74,8 @@ impl Core {
             .min()
     }
 
-    /// The record of a change is in the log, or not: then neither is any behind it, and none of them has ever been.
+    /// Handles the result of appending a change's record. If the append failed, all later appends failed too, so this
+    /// change and all later ones are undone.
     pub(in crate::broker) fn on_metadata_change_appended(
         &mut self,
         now: Millis,
@@ -96,7 +107,8 @@ impl Core {
         }
     }
 
-    /// Records that are committed, in log order. What they do besides the tables they do again after a restart.
+    /// Applies committed metadata and offset records, in log order. Their side effects outside the tables are repeated
+    /// after a restart.
     pub(in crate::broker) fn on_metadata_changes_dispatched(
         &mut self,
         now: Millis,
@@ -125,8 +137,8 @@ impl Core {
         reopen_deleted_topics(&mut self.metadata, &self.turn);
     }
 
-    /// The log becomes this member's own, from `end` on: what it has of changes that are not dispatched are steps from now on, as if it had written
-    /// them itself.
+    /// Turns the undispatched changes in the log into pending changes, as if this member had written them. Called when
+    /// the member is promoted and writes the log from `end` on.
     pub fn adopt_undispatched_changes(
         &mut self,
         now: Millis,
@@ -140,11 +152,12 @@ impl Core {
             }
             let Some((_, change)) = read_change(&self.turn, *start, bytes) else { continue };
             if let Some(topic) = change.deleted_topic() {
-                // The old leader may have sent to a topic of that name since, and those messages were counted with the queue that goes.
+                // The old leader may have stored messages for a topic of the same name since then, and they were
+                // counted in the queue that is about to be removed.
                 self.metadata.uncommitted.being_deleted.insert(Arc::clone(topic), end);
             }
             if *start < dispatched {
-                // While they were looked through.
+                // The record was dispatched while the undispatched records were being scanned.
                 continue;
             }
             let is_topic = match change {
@@ -169,8 +182,9 @@ impl Core {
         }
     }
 
-    /// Whether an empty log may begin elsewhere than at its beginning: what it then lacks of changes of the tables is in a leader's tables, and those
-    /// are on disk here. Without them this member could be elected with tables that nobody has ever had.
+    /// Returns whether an empty log may start at a nonzero offset. A DLedger member then misses the earlier metadata
+    /// records, so it must first have a leader's tables on disk. Otherwise it could be elected with tables that no
+    /// leader ever had.
     #[must_use]
     pub fn may_start_log_at_later_offset(&self) -> bool {
         let is_safe = |file: ConfigFile, is_dirty: bool| {
@@ -183,14 +197,16 @@ impl Core {
 }
 
 impl Leadership {
-    /// Whether a copy of a table that holds everything up to `position` may take the place of one that holds everything up to `own`.
+    /// Returns whether a fetched table, which contains all changes up to `position`, may replace the local one, which
+    /// contains all changes up to `own_position`.
     pub(in crate::broker) fn may_adopt_table(&self, position: i64, own_position: PhysicalOffset) -> bool {
         let Some(member) = &self.log.member else { return true };
         member.is_follower() && position >= own_position.0
     }
 }
 
-/// The records of what an event has changed go into the log before anything else that it wants, from `at` in its actions on.
+/// Appends a record for each metadata change that the current event made. The appends are inserted into `actions` at
+/// `insert_at`, so that they precede the event's other actions.
 pub(in crate::broker) fn append_metadata_changes(
     catalogue: &mut Catalogue,
     leadership: &Leadership,
@@ -222,10 +238,11 @@ pub(in crate::broker) fn append_metadata_changes(
         .collect();
     let limit = RECORD_BYTES_MAX.min(turn.config.store.max_message_bytes);
     if let Some((_, body)) = changes.iter().find(|(_, body)| body.len() > limit) {
-        // Only what an operator asks for can be so long, and nothing else depends on it.
+        // Only an admin request can produce such a large record, so no other action depends on the undone changes.
         (0..topic_count).for_each(|_| catalogue.topics.undo(now));
         (topic_count..changes.len()).for_each(|_| catalogue.groups.undo(now));
-        let reason = format!("{} bytes of settings are too many for one record, the limit is {limit}", body.len());
+        let reason =
+            format!("the settings take {} bytes, more than the limit of {limit} bytes for one record", body.len());
         let refused = Error::InvalidParameter { reason };
         return actions
             .extend(responses.iter().map(|(to, _)| Action::Reply { to: *to, response: refused.to_response() }));
@@ -257,7 +274,7 @@ pub(in crate::broker) fn append_metadata_changes(
     actions.splice(insert_at..insert_at, records);
 }
 
-/// Takes changes back, down to so many.
+/// Undoes pending changes, newest first, until only `down_to` remain.
 fn undo_changes(catalogue: &mut Catalogue, now: Millis, down_to: usize) {
     while catalogue.uncommitted.pending.len() > down_to {
         let Some(pending) = catalogue.uncommitted.pending.pop_back() else { return };
@@ -271,7 +288,8 @@ fn undo_changes(catalogue: &mut Catalogue, now: Millis, down_to: usize) {
     }
 }
 
-/// This member leads no more: what is committed of its changes comes with the log.
+/// Undoes all pending changes when this member steps down. Those that get committed are applied again when their
+/// records are dispatched.
 pub(super) fn discard_pending_changes(catalogue: &mut Catalogue, now: Millis) {
     undo_changes(catalogue, now, 0);
     catalogue.uncommitted.being_deleted.clear();
@@ -304,14 +322,15 @@ fn read_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(Phy
     match MetadataChange::from_body(record.body) {
         Ok(change) => Some((end, change)),
         Err(error) => {
-            // Of a later version, or somebody's message from before the directory was a member's.
-            tracing::error!(broker = %turn.identity, %start, %error, "a change of topics or groups cannot be read");
+            // The record was written by a later release, or is a client's message from before the store was used in
+            // DLedger mode.
+            tracing::error!(broker = %turn.identity, %start, %error, "cannot parse a topic or group change in the commit log; skipping it");
             None
         }
     }
 }
 
-/// Topics whose deletion is through take messages again.
+/// Lets topics accept messages again once their deletion has been dispatched.
 pub(in crate::broker) fn reopen_deleted_topics(catalogue: &mut Catalogue, turn: &Turn) {
     let dispatched = turn.view.dispatched();
     catalogue.uncommitted.being_deleted.retain(|_, until| dispatched < *until);
@@ -322,7 +341,8 @@ pub(in crate::broker) fn reopen_deleted_topics(catalogue: &mut Catalogue, turn: 
     }
 }
 
-/// A directory that was a master's until now may hold messages of topics that this member never copied: they are made again from them.
+/// Recreates missing topics from their consume queues. A store that was just converted from master-slave mode may
+/// contain messages of topics that this member never synced.
 pub(super) fn recreate_topics_from_queues(catalogue: &mut Catalogue, turn: &Turn, now: Millis) {
     let is_new = catalogue.topics.committed_position() == PhysicalOffset(0) && catalogue.topics.is_fully_committed();
     catalogue.uncommitted.inherited_log_end = is_new.then(|| turn.view.log_range().1);
@@ -334,7 +354,8 @@ pub(super) fn recreate_topics_from_queues(catalogue: &mut Catalogue, turn: &Turn
     }
 }
 
-/// The same for a message that is dispatched later.
+/// Recreates one missing topic of a converted store, with enough queues to include `highest_queue`. Also used for
+/// messages that are dispatched after the promotion.
 pub(in crate::broker) fn recreate_topic(
     catalogue: &mut Catalogue,
     turn: &Turn,
@@ -351,19 +372,20 @@ pub(in crate::broker) fn recreate_topic(
     }
     let queues = (highest_queue.0 + 1).max(i32::try_from(turn.config.topics.default_queues).unwrap_or(i32::MAX));
     if catalogue.topics.get_or_create(now, topic, queues, false, 0).is_some() {
-        tracing::warn!(broker = %turn.identity, topic, queues, "topic made again from its messages");
+        tracing::warn!(broker = %turn.identity, topic, queues, "recreated a missing topic from its messages");
     }
 }
 
-/// Whether messages may have topics that no table knows.
+/// Returns whether messages that are still being dispatched may belong to topics that are missing from the table.
 pub(in crate::broker) fn is_recreating_topics(catalogue: &Catalogue) -> bool {
     catalogue.uncommitted.inherited_log_end.is_some()
 }
 
-/// The tables as they were when this member ended, and what the log has behind that. Blocks.
+/// Restores the tables and consumer offsets at startup, by applying the log records that are newer than their files.
+/// Blocks on disk I/O.
 ///
 /// # Errors
-/// When the log cannot be read.
+/// Fails if the log cannot be read.
 pub(in crate::broker) fn replay_metadata(
     catalogue: &mut Catalogue,
     consumption: &mut Consumption,
@@ -393,7 +415,7 @@ pub(in crate::broker) fn replay_metadata(
     Ok(())
 }
 
-/// Where the records of such a topic stand that begin at a place of the log or behind it.
+/// Returns the commit log offsets of the records of an internal topic that start at or after `position`.
 fn record_offsets_from(turn: &Turn, topic: &str, position: PhysicalOffset) -> Result<Vec<PhysicalOffset>, ReadError> {
     let unit = |queue_offset| turn.view.queue_unit(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
     let range = turn.view.queue_range(topic, QueueId(0));

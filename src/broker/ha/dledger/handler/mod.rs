@@ -36,7 +36,7 @@ pub(in crate::broker) fn member_of(replica: Replica) -> Option<MemberId> {
 }
 
 impl Core {
-    /// Everything that follows happens then; what the wall clock says.
+    /// Sets the current time for the calls that follow, and returns the wall clock time.
     pub(in crate::broker) fn set_time(&mut self, now: Now) -> Millis {
         self.turn.time = now;
         self.ha.log.set_time(now.steady);
@@ -46,7 +46,7 @@ impl Core {
         now.wall
     }
 
-    /// When Raft has something to do.
+    /// Returns when the DLedger member must next be ticked.
     #[must_use]
     pub fn member_deadline(&self) -> Option<Moment> {
         let member = self.ha.log.member.as_ref()?;
@@ -54,14 +54,14 @@ impl Core {
         Some(member.next_deadline().min(offsets_deadline(&self.consumption, &self.ha)).min(shutdown_deadline))
     }
 
-    /// Something has happened to the member.
+    /// Passes an event to the Raft member and applies the resulting effects.
     pub(in crate::broker) fn raft_event(&mut self, now: Millis, event: Event, actions: &mut Vec<Action>) {
         let (extent, mut effects) = (extent(&self.turn), Vec::new());
         self.ha.log.handle_event(extent, event, &mut effects);
         self.apply_quorum_effects(now, effects, actions);
     }
 
-    /// What time has brought, and what became of the way to the lead.
+    /// Runs the member's timers, continues a promotion in progress, and appends changed consumer offsets.
     pub(in crate::broker) fn tick_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
         if self.ha.log.member.is_none() {
             return;
@@ -82,14 +82,14 @@ impl Core {
                 Effect::Save { hard_state: hard } => actions.push(Action::SaveRaftState { hard_state: hard }),
                 Effect::Send { to, message } => actions.push(Action::SendRaftMessage { to, message }),
                 Effect::Commit { end } => self.on_committed(end, actions),
-                Effect::StepsDown { term, has_led } => self.step_down(now, (term, has_led), actions),
+                Effect::StepsDown { term, has_led } => self.step_down_as_leader(now, (term, has_led), actions),
                 Effect::Elected { term } => {
-                    tracing::info!(broker = %self.turn.identity, %term, "elected");
+                    tracing::info!(broker = %self.turn.identity, %term, "elected as leader");
                     actions.push(Action::FollowMember { term, leader: None, request_address: None });
                 }
                 Effect::Follows { term, leader } => {
                     let leader_name = leader.map(|leader| leader.to_string());
-                    tracing::info!(broker = %self.turn.identity, %term, leader = ?leader_name, "follows");
+                    tracing::info!(broker = %self.turn.identity, %term, leader = ?leader_name, "now a follower");
                     self.ha.links.following = None;
                     actions.push(Action::FollowMember { term, leader, request_address: None });
                 }
@@ -103,8 +103,9 @@ impl Core {
         }
     }
 
-    /// Leads no more: whoever waits is told, and nothing of this time is given out as if it were the group's.
-    pub(in crate::broker) fn step_down(
+    /// Gives up the leader role. Waiting requests fail, and state built up while leading is discarded, so that it is
+    /// not served as if it were committed.
+    pub(in crate::broker) fn step_down_as_leader(
         &mut self,
         now: Millis,
         (term, has_led): (Term, bool),
@@ -117,8 +118,10 @@ impl Core {
             return;
         }
         match self.ha.links.shutdown_deadline {
-            Some(_) => tracing::info!(broker = %self.turn.identity, %term, "leads no more, as it stops"),
-            None => tracing::warn!(broker = %self.turn.identity, %term, "leads no more"),
+            Some(_) => {
+                tracing::info!(broker = %self.turn.identity, %term, "stepped down as leader because the broker is shutting down")
+            }
+            None => tracing::warn!(broker = %self.turn.identity, %term, "stepped down as leader"),
         }
         self.release_waiters(actions);
         self.consumption.offsets.set_change_logging(false);
@@ -130,7 +133,7 @@ impl Core {
         actions.push(Action::RegisterTopics);
     }
 
-    /// The marker is in the log, or not.
+    /// Handles the result of appending the first record of a term.
     pub(in crate::broker) fn on_term_marker_appended(
         &mut self,
         now: Millis,
@@ -144,10 +147,10 @@ impl Core {
         self.apply_quorum_effects(now, effects, actions);
     }
 
-    /// A master from now on, with the tables that the members have agreed on.
+    /// Makes this broker the master, with the metadata that the group has agreed on.
     pub(in crate::broker) fn become_master(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
         self.turn.set_role(Role::SyncMaster, BrokerId::MASTER);
-        tracing::info!(broker = %self.turn.identity, %term, "leads its group");
+        tracing::info!(broker = %self.turn.identity, %term, "now the leader of its group");
         if self.ha.dledger_member().is_some() {
             recreate_topics_from_queues(&mut self.metadata, &self.turn, now);
             self.consumption.offsets.set_change_logging(true);
@@ -157,7 +160,8 @@ impl Core {
         actions.push(Action::RegisterTopics);
     }
 
-    /// A follower has made its link anew: it may have lost what it had, and says so itself.
+    /// Notifies Raft that a follower has opened a new link. The follower may have lost data, so only what it reports on
+    /// this link counts.
     pub(in crate::broker) fn on_follower_connected(
         &mut self,
         now: Millis,
@@ -170,7 +174,7 @@ impl Core {
         }
     }
 
-    /// The own link stands, and the leader's log ended there.
+    /// Records that the link to the leader is established, and that the leader's log ended at `end` at that time.
     pub(in crate::broker) fn on_log_compared(
         &mut self,
         now: Millis,
@@ -184,9 +188,9 @@ impl Core {
         self.raft_event(now, Event::Following { term, end }, actions);
     }
 
-    /// A follower's link has said something.
+    /// Passes the offset that a follower has acknowledged to Raft.
     pub(in crate::broker) fn on_follower_ack(&mut self, now: Millis, session: SessionId, actions: &mut Vec<Action>) {
-        // A link that was made anew says what is true now, whatever the one before it still brings.
+        // Only the follower's newest link counts. Reports that still arrive on an older link may be outdated.
         let newest = self.ha.log.progress.newest_session_of_replica(session).filter(|(newest, _)| *newest == session);
         let Some((_, session)) = newest else { return };
         let (Some(member), Some(term)) = (member_of(session.replica), session.term) else { return };
@@ -194,7 +198,7 @@ impl Core {
         self.raft_event(now, event, actions);
     }
 
-    /// The own log is that of the leader of this term, up to its end.
+    /// Notifies Raft that the whole local log matches that of the leader of `link_term`.
     pub(in crate::broker) fn on_log_verified(
         &mut self,
         now: Millis,
@@ -207,14 +211,15 @@ impl Core {
         self.raft_event(now, event, actions);
     }
 
-    /// The group has everything below.
+    /// Handles the commit of everything before `end`.
     pub(in crate::broker) fn on_committed(&mut self, end: PhysicalOffset, actions: &mut Vec<Action>) {
         actions.push(Action::Commit { end });
         self.on_durability_advanced(DurabilityAdvanced::Committed(end), actions);
         self.schedule.delays.on_flushed(end);
     }
 
-    /// Other voters in `dLegerPeers`: the leader takes one step, or says why not. Elsewhere only the addresses change.
+    /// Applies a change of `dLegerPeers`. The leader makes one membership change or returns the reason why it cannot.
+    /// On other members only the addresses change.
     pub(in crate::broker) fn change_voters(
         &mut self,
         now: Millis,
@@ -224,31 +229,32 @@ impl Core {
         let (Some(member), Some(config)) = (&self.ha.log.member, config) else { return Ok(()) };
         let refused = |reason: String| Error::ConfigForbidden { reason: format!("dLegerPeers: {reason}") };
         let Some(change) = member.next_voter_change(config).map_err(refused)? else { return Ok(()) };
-        tracing::info!(broker = %self.turn.identity, ?change, "an operator changes the members of the group");
+        tracing::info!(broker = %self.turn.identity, ?change, "changing the members of the group at an operator's request");
         self.raft_event(now, Event::Change { change }, actions);
         Ok(())
     }
 }
 
 impl Leadership {
-    /// Takes part in a DLedger group from now on.
+    /// Makes this broker a member of a DLedger group.
     pub fn join_group(&mut self, member: Member) {
         self.log.member = Some(member);
     }
 
-    /// Its part in its DLedger group.
+    /// Returns the member state, if the broker runs in DLedger mode.
     #[must_use]
     pub fn dledger_member(&self) -> Option<&Member> {
         self.log.member.as_ref()
     }
 
-    /// What the container is told of a member.
+    /// Returns the member's status, which is reported to the container.
     #[must_use]
     pub fn raft_status(&self) -> Option<RaftStatus> {
         self.log.member.as_ref().map(Member::raft_status)
     }
 
-    /// Whether what a link brings belongs into the log: a link of the present term, within a DLedger group.
+    /// Returns whether data from a link of `link_term` may be written to the log. In DLedger and Controller mode, the
+    /// link must be of the current term.
     #[must_use]
     pub fn is_following_in(&self, link_term: Option<Term>) -> bool {
         if let Some(replica) = self.replica() {
@@ -261,7 +267,8 @@ impl Leadership {
         }
     }
 
-    /// A message that was appended while this member led, and is not its to answer for now, is as good as not appended.
+    /// Returns the result of an append, or a not-leader error if this broker has stepped down since. A former leader
+    /// must not acknowledge the message.
     pub(in crate::broker) fn check_still_leader(
         &self,
         turn: &Turn,
@@ -274,7 +281,7 @@ impl Leadership {
         }
     }
 
-    /// Who leads instead, as far as known.
+    /// Returns the error for a request that needs the leader. It names the current leader, if known.
     pub(in crate::broker) fn not_leader_error(&self, turn: &Turn) -> Error {
         if let Some(replica) = self.replica() {
             return Error::NotMaster { broker: turn.identity.name.clone(), status: replica.status().to_string() };
@@ -286,24 +293,25 @@ impl Leadership {
             term: raft_status.map_or(0, |raft_status| raft_status.term.0),
             leader: raft_status
                 .and_then(|raft_status| raft_status.leader)
-                .map_or_else(|| "nobody that is known".to_owned(), |leader| leader.to_string()),
+                .map_or_else(|| "an unknown member".to_owned(), |leader| leader.to_string()),
         }
     }
 }
 
-/// Appends the first record of a term.
+/// Returns the action that appends the first record of a term.
 pub(in crate::broker) fn append_marker_action(turn: &Turn, term: Term, text: String) -> Action {
     let message = system_message(MARKER_TOPIC, turn.time.wall, turn.store_host(), String::new(), text.into());
     Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::TermMarker { term } }
 }
 
-/// The log as its group has to know it.
+/// Returns the state of the local log that Raft needs.
 fn extent(turn: &Turn) -> LogExtent {
     let end = turn.view.log_range().1;
     LogExtent { end, durable: turn.durable_offset(), has_disk_space: turn.view.has_disk_space() }
 }
 
-/// Refuses what only a leader may do that is sure to be the only one.
+/// Rejects a request that needs the leader, unless this broker is certain to be the only leader. Also applies
+/// backpressure if too many appends are uncommitted.
 pub(in crate::broker) fn check_leadership(
     catalogue: &Catalogue,
     leadership: &Leadership,
@@ -324,7 +332,7 @@ pub(in crate::broker) fn check_leadership(
     let is_full = responses.waiters.len() >= PENDING_MAX || catalogue.uncommitted.is_full();
     if is_full && needs != Requirement::Lock {
         let reason =
-            format!("{PENDING_MAX} messages or changes of tables wait to be committed by the group, try again");
+            format!("{PENDING_MAX} messages or metadata changes are waiting to be committed by the group, try again");
         return Err(Error::Busy { reason });
     }
     Ok(())

@@ -1,17 +1,21 @@
-//! Consumer offsets of a DLedger group go through its log, twice a second: what has changed, and all of them when a leader begins.
+//! Replication of consumer offsets through the log of a DLedger group. The leader appends the changed offsets twice a
+//! second, and all offsets when it starts to lead.
 //!
 //! ```text
-//! leader:  commit -> own table --every 500 ms--> record --committed, dispatched--> table of each other member
-//!                        '--ten times a second, whole (broker/metadata)-----------------^
-//! start:   table of the file + the records behind its position
+//! leader:  offset commit -> own table --every 500 ms--> record --committed, dispatched--> table of each other member
+//!                                '--whole table, ten times a second (ha/slave_sync)---------^
+//! startup: table from the file + the records after its position
 //! ```
 //!
-//! The copies are newer, so that a new leader gives hardly anything out twice; they are in memory, and whoever is elected may have none yet. The
-//! position of a table says how much of the log it holds: a record before it is older and changes nothing, the end of a topic neither. The table of a
-//! leader is newer than any record, so a copy is taken whole: what is not in it was deleted.
+//! The tables that followers fetch are newer than the records, so a new leader redelivers very little. But they are
+//! only in memory, and the elected member may not have fetched one yet. The position of a table is the commit log
+//! offset up to which it reflects the log. A record before that position is older and is ignored, even a topic
+//! deletion. The leader's table is newer than any record, so a fetched table is adopted whole: an offset that it lacks
+//! was deleted.
 //!
-//! A record is a message of [`topic_name::DLEDGER_OFFSETS`] with `{"topic@group":{"queue":offset}}`; -1 is said of a queue in which the group has none any more.
-//! Releases that do not know the topic store it and pass it over.
+//! A record is a message of [`topic_name::DLEDGER_OFFSETS`] with the body `{"topic@group":{"queue":offset}}`. The value
+//! -1 means that the group's offset for that queue was removed. Releases that do not know the topic store the record
+//! and ignore it.
 
 use std::collections::BTreeMap;
 
@@ -31,13 +35,13 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::store::Append;
 
-/// Milliseconds from one record to the next.
+/// The interval between two offset records.
 const RECORD_INTERVAL_MILLIS: i64 = 500;
 
-/// Bytes of one record, about; more follows at once in another one.
+/// The approximate size limit of one record. The remaining offsets follow at once in another record.
 const RECORD_BYTES_TARGET: usize = 32 << 10;
 
-/// What has changed goes into the log.
+/// Appends a record with the changed consumer offsets, if this member leads and a record is due.
 pub(super) fn append_changed_offsets(
     consumption: &mut Consumption,
     leadership: &mut Leadership,
@@ -58,7 +62,7 @@ pub(super) fn append_changed_offsets(
         return;
     }
     let table = consumption.offsets.take_unlogged(RECORD_BYTES_TARGET);
-    // Who leaves has no next turn.
+    // A member that is shutting down cannot wait for the next interval.
     let has_more = consumption.offsets.has_unlogged() || leadership.leaving.is_some();
     let pause = if has_more { 0 } else { RECORD_INTERVAL_MILLIS };
     leadership.next_offsets_record_at = turn.time.steady.plus(pause);
@@ -68,12 +72,13 @@ pub(super) fn append_changed_offsets(
     actions.push(Action::Append { messages, then: AfterAppend::Offsets { table } });
 }
 
-/// What is dispatched was applied before anything else happens.
+/// Advances the position of the offset table to the dispatched offset. This is safe because dispatched records are
+/// applied before any other event is handled.
 pub(super) fn advance_offsets_position(consumption: &mut Consumption, turn: &Turn) {
     consumption.offsets.set_log_position(consumption.offsets.log_position().max(Some(turn.view.dispatched())));
 }
 
-/// Their record was not written.
+/// Queues the offsets in `table` again after the append of their record failed.
 pub(in crate::broker) fn retry_offsets_append(
     consumption: &mut Consumption,
     leadership: &mut Leadership,
@@ -84,14 +89,15 @@ pub(in crate::broker) fn retry_offsets_append(
     leadership.next_offsets_record_at = turn.time.steady.plus(RECORD_INTERVAL_MILLIS);
 }
 
-/// When the next record is due.
+/// Returns when the next offset record is due.
 pub(super) fn offsets_deadline(consumption: &Consumption, leadership: &Leadership) -> Moment {
     let due =
         leadership.log.member.as_ref().filter(|member| member.has_leader_lease() && consumption.offsets.has_unlogged());
     due.map_or(Moment(i64::MAX), |_| leadership.next_offsets_record_at)
 }
 
-/// A record that is committed, or was found in the own log; `false` when it is none of these.
+/// Applies an offset record that was committed or found in the local log. Returns `false` if `bytes` is not an offset
+/// record.
 pub(super) fn apply_offsets(
     consumption: &mut Consumption,
     leadership: &Leadership,
@@ -109,14 +115,15 @@ pub(super) fn apply_offsets(
     match json::from_java::<BTreeMap<String, BTreeMap<String, i64>>>(record.body) {
         Ok(table) => consumption.offsets.apply(table_from_file(table)),
         Err(error) => {
-            tracing::error!(broker = %turn.identity, %start, %error, "consumer offsets in the log cannot be read");
+            tracing::error!(broker = %turn.identity, %start, %error, "cannot parse a consumer offset record in the commit log; skipping it");
         }
     }
     true
 }
 
-/// How much of the log, which ends at `end`, the file's table holds. Java and older releases write the file without saying so: what the log says
-/// is older then. Without a file all of it counts.
+/// Sets and returns the position of the offset table loaded from the file, for a log that ends at `end`. Java and older
+/// releases save no position, and their file is taken to be newer than the whole log. Without a file, all records are
+/// applied.
 pub(super) fn init_offsets_position(consumption: &mut Consumption, end: PhysicalOffset) -> PhysicalOffset {
     let is_empty = consumption.offsets.iter().next().is_none();
     let position =
@@ -157,7 +164,7 @@ mod tests {
         assert_eq!([0, 10, RECORD_INTERVAL_MILLIS].map(|after| is_logged(core, now.plus(after))), [true, false, true]);
         let now = now.plus(RECORD_INTERVAL_MILLIS + 10);
         core.begin_ha_shutdown(now);
-        // The second one was still waiting to be heard when the broker was told to stop.
+        // The second commit stands for a request that was still queued when the shutdown began.
         assert_eq!([0, 10].map(|after| is_logged(core, now.plus(after))), [true, true]);
     }
 }

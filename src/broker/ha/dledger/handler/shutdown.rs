@@ -1,6 +1,10 @@
-//! A member whose broker is to stop goes on for a moment, so that its group has everything: a leader until what it has written is committed, the last
-//! consumer offsets too, and whoever answers has it; another one until its leader has gone, which may be stopping in the same moment and needs it for
-//! that. A master goes on until its slaves have its log: one of them may be the next master.
+//! Graceful shutdown of a replicating broker, which keeps running briefly so that its group has all its data.
+//!
+//! - A DLedger leader waits until everything that it wrote, including the last consumer offsets, is committed and has
+//!   reached every responsive follower.
+//! - A DLedger follower waits until its leader is gone, because the leader may be stopping at the same time and need
+//!   the follower to commit.
+//! - A master waits until its slaves have its log, because one of them may be the next master.
 
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
@@ -8,26 +12,27 @@ use crate::broker::ha::Leadership;
 use crate::broker::ha::dledger::PendingShutdown;
 use crate::protocol::ids::{Now, PhysicalOffset};
 
-/// It waits no longer: the others may be gone, or the leader stays.
+/// The longest that a DLedger member delays its shutdown. The other members may be down, or the leader may not be
+/// stopping at all.
 const MEMBER_SHUTDOWN_TIMEOUT_MILLIS: i64 = 500;
 
-/// So long a master waits for slaves that keep up.
+/// The longest that a stopping master waits for its in-sync slaves to catch up.
 const SLAVE_CATCH_UP_TIMEOUT_MILLIS: i64 = 2_000;
 
 impl Core {
-    /// The broker is to stop: nothing new comes to it.
+    /// Starts the shutdown timeouts. The broker receives no new requests from now on.
     pub fn begin_ha_shutdown(&mut self, now: Now) {
         self.set_time(now);
         self.ha.links.shutdown_deadline = Some(self.turn.time.steady.plus(SLAVE_CATCH_UP_TIMEOUT_MILLIS));
         if let Some(member) = &self.ha.log.member {
             let until = self.turn.time.steady.plus(MEMBER_SHUTDOWN_TIMEOUT_MILLIS);
             self.ha.leaving = Some(PendingShutdown { leader: member.raft().leader(), deadline: until });
-            // The last offsets at once.
+            // Append the last consumer offsets at once.
             self.ha.next_offsets_record_at = self.turn.time.steady;
         }
     }
 
-    /// Whether a broker that is to stop may do so.
+    /// Returns whether a broker that is shutting down may stop now.
     #[must_use]
     pub fn may_stop(&self) -> bool {
         let Some(member) = &self.ha.log.member else { return self.ha.is_done_waiting_for_slaves(&self.turn) };

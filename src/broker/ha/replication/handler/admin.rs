@@ -1,5 +1,5 @@
-//! EXCHANGE_BROKER_HA_INFO (906), GET_BROKER_HA_STATUS (907), RESET_MASTER_FLUSH_OFFSET (908), GET_BROKER_EPOCH_CACHE (1007)
-//! (Java: `AdminBrokerProcessor`).
+//! Handlers of the HA admin requests EXCHANGE_BROKER_HA_INFO (906), GET_BROKER_HA_STATUS (907),
+//! RESET_MASTER_FLUSH_OFFSET (908) and GET_BROKER_EPOCH_CACHE (1007) (Java: `AdminBrokerProcessor`).
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
@@ -18,7 +18,7 @@ use crate::protocol::headers::broker_admin::{EpochCacheResponse, ExchangeHaInfo,
 use crate::protocol::ids::PhysicalOffset;
 
 impl Leadership {
-    /// Where this master is.
+    /// Adds this master's HA address, request address and end offset at startup to `command`.
     pub(in crate::broker) fn encode_ha_info(&self, turn: &Turn, command: &mut Command) {
         let (ha_address, address) = (turn.config.ha_endpoint(), turn.config.client_endpoint());
         ExchangeHaInfo {
@@ -29,7 +29,8 @@ impl Leadership {
         .encode(&mut command.ext);
     }
 
-    /// Whose bytes are in the log, and where it can be fetched. Java answers only when a controller chooses its masters.
+    /// Returns the epochs of the log and the HA address from which it can be fetched (1007). Java supports this request
+    /// only in Controller mode.
     pub(crate) fn epoch_cache(&self, turn: &Turn) -> Command {
         let (_, end) = turn.view.log_range();
         let epochs = self.log.epoch_log.epochs().list();
@@ -51,7 +52,7 @@ impl Leadership {
         response
     }
 
-    /// Sets what a slave shows as its master's flushed end; a master has none and takes the request without effect, as in Java.
+    /// Sets the master flush offset that a slave reports (908). As in Java, a master accepts and ignores the request.
     pub(crate) fn reset_master_flush_offset(&mut self, turn: &Turn, command: &Command) -> Result<Command, Error> {
         let header = ResetMasterFlushOffsetRequest::decode(&command.ext)?;
         if turn.role == Role::Slave {
@@ -60,7 +61,7 @@ impl Leadership {
         Ok(ok())
     }
 
-    /// How replication is doing.
+    /// Returns the replication status of this master or slave (907).
     pub(crate) fn ha_status(&mut self, turn: &Turn) -> Command {
         let end = turn.view.log_range().1;
         let status =
@@ -110,7 +111,8 @@ impl Leadership {
     }
 }
 
-/// A slave asks where its master is, and the master says so; a master that is back says where it is, and its slave goes there.
+/// Handles EXCHANGE_BROKER_HA_INFO (906). A master responds with its addresses. A slave that receives the addresses of
+/// a returning master starts to replicate from it.
 pub(crate) fn exchange_ha_info(
     leadership: &mut Leadership,
     responses: &mut PendingResponses,

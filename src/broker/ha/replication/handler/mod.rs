@@ -32,7 +32,7 @@ use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::broker::responses::waiters::Durability;
 
 impl Core {
-    /// News of a link.
+    /// Handles an event from a replication link.
     pub(crate) fn on_replication(&mut self, now: Millis, incoming: LinkEvent, actions: &mut Vec<Action>) {
         match incoming {
             LinkEvent::SlaveConnected { slave, address, end } => {
@@ -55,30 +55,33 @@ impl Core {
                 self.on_follower_ack(now, session, actions);
             }
             LinkEvent::Closed { session } => self.ha.links.on_closed(session, &mut self.ha.log.progress),
-            // A link of a term that is over; it has been told to end.
-            LinkEvent::Following { leader_info: reign, .. }
-                if !self.ha.is_following_in(reign.map(|reign| reign.term)) => {}
-            LinkEvent::Following { leader, dialect, leader_info: reign } => {
+            // The link belongs to a past term and has already been told to close.
+            LinkEvent::Following { leader_info, .. }
+                if !self.ha.is_following_in(leader_info.map(|leader_info| leader_info.term)) => {}
+            LinkEvent::Following { leader, dialect, leader_info } => {
                 self.ha.on_following(&self.turn, now, leader, dialect);
-                if let (Some(reign), Some(member)) = (reign, &self.ha.log.member) {
-                    let (term, leader) = (reign.term, member.raft().leader());
-                    actions.push(Action::FollowMember { term, leader, request_address: Some(reign.requests) });
+                if let (Some(leader_info), Some(member)) = (leader_info, &self.ha.log.member) {
+                    let (term, leader) = (leader_info.term, member.raft().leader());
+                    actions.push(Action::FollowMember { term, leader, request_address: Some(leader_info.requests) });
                 }
-                // A master that joins its group serves no consumer yet: the NameServers say when it does.
+                // With `enableSlaveActingMaster`, a connected master may still be pre-online and serve no consumers. It
+                // counts as online only when the NameServers report it.
                 if !self.turn.config.group.acting_master {
                     on_master_online(&mut self.consumption, actions);
                 }
             }
-            // Tried again many times; said once for each time it followed.
-            LinkEvent::Disconnected { leader, reason, leader_changed: has_moved } => {
-                match self.ha.links.following.take() {
-                    Some(_) if has_moved || self.ha.links.shutdown_deadline.is_some() => {
-                        tracing::info!(broker = %self.turn.identity, leader, reason, "no longer follows");
-                    }
-                    Some(_) => tracing::warn!(broker = %self.turn.identity, leader, reason, "follows nobody"),
-                    None => tracing::debug!(broker = %self.turn.identity, leader, reason, "cannot follow yet"),
+            // Reconnection is retried many times, so log above debug level only when an established link is lost.
+            LinkEvent::Disconnected { leader, reason, leader_changed } => match self.ha.links.following.take() {
+                Some(_) if leader_changed || self.ha.links.shutdown_deadline.is_some() => {
+                    tracing::info!(broker = %self.turn.identity, leader, reason, "stopped replicating from the leader");
                 }
-            }
+                Some(_) => {
+                    tracing::warn!(broker = %self.turn.identity, leader, reason, "lost the replication link to the leader")
+                }
+                None => {
+                    tracing::debug!(broker = %self.turn.identity, leader, reason, "cannot replicate from the leader yet")
+                }
+            },
             LinkEvent::AdoptEpochs { term, .. } if !self.ha.is_following_in(term) => {}
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
                 self.ha.queue_ends.on_epochs_adopted(&self.turn, self.ha.log.epoch_log.epochs(), &epochs, actions);
@@ -94,7 +97,7 @@ impl Core {
             }
             LinkEvent::LogsCompared { term, end } => self.on_log_compared(now, term, end, actions),
             LinkEvent::AdoptEpochs { .. } => {
-                tracing::warn!(broker = %self.turn.identity, "a slave's epochs come too late: this master leads");
+                tracing::warn!(broker = %self.turn.identity, "ignoring the epochs of a slave, because this master already leads");
             }
             LinkEvent::Heartbeat => self.ha.on_logs_match(now),
             LinkEvent::Received { bytes, term, .. } => {
@@ -104,14 +107,14 @@ impl Core {
             }
             LinkEvent::Truncate { to, .. } => {
                 self.ha.log.epoch_log.truncate(to);
-                // What a slave has given out may be other messages than its master has at these offsets.
+                // The POP messages that this slave delivered may differ from the master's messages at the same offsets.
                 self.pop.stop_service(&self.turn, actions);
                 self.consumption.offsets.set_log_position(self.consumption.offsets.log_position().min(Some(to)));
             }
         }
     }
 
-    /// Whether messages are stored here now.
+    /// Returns whether this broker currently accepts messages.
     pub(crate) fn accepts_messages(&self) -> bool {
         let leads = self.ha.log.member.as_ref().map_or(!self.turn.is_slave(), Member::has_leader_lease);
         leads
@@ -122,7 +125,8 @@ impl Core {
             && self.ha.durability_goal(&self.turn, true).is_ok()
     }
 
-    /// Whether it does what it is there for: a member of a DLedger group takes messages or knows who does, a master takes them, a slave serves.
+    /// Returns whether this broker fulfills its role. A master or leader must accept messages, a DLedger follower must
+    /// know its leader, and a slave must be able to serve reads.
     pub(crate) fn is_up(&self) -> bool {
         let follows = match &self.ha.log.member {
             Some(member) => !member.is_leader() && member.raft().leader().is_some_and(|leader| leader != member.me()),
@@ -134,9 +138,9 @@ impl Core {
 
 impl Leadership {
     fn on_following(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
-        tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "follows");
+        tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
         self.links.following = Some(leader);
-        // A Java leader has said nothing of its log yet.
+        // At this point, a Java master has not sent anything that shows whether the logs match.
         self.links.logs_match = dialect == Dialect::Ours;
         if self.links.logs_match {
             self.links.divergence_reason = None;
@@ -144,10 +148,11 @@ impl Leadership {
         self.record_contact(now);
     }
 
-    /// The master has deleted what this slave needs next.
+    /// Marks this slave as diverged, because the master has deleted the part of the log that the slave needs next.
     fn on_log_expired(&mut self, turn: &Turn, first: PhysicalOffset) {
         let marker_path = turn.config.store.resync_marker();
-        self.mark_diverged(turn, format!("stands apart: the master's log begins at {first}, behind the end of this one. To copy anew: touch {}, and restart this broker", marker_path.display()));
+        self.mark_diverged(turn, format!("diverged: the master's commit log starts at {first}, after the end of this slave's, so replication has \
+             stopped. To resync: touch {}, and restart this broker", marker_path.display()));
     }
 
     fn record_contact(&mut self, now: Millis) {
@@ -155,20 +160,21 @@ impl Leadership {
         self.links.contact_count += 1;
     }
 
-    /// The leader has sent what follows on this log.
+    /// Records that the leader has sent a continuation of the local log, which shows that the logs match.
     fn on_logs_match(&mut self, now: Millis) {
         self.links.logs_match = true;
         self.links.divergence_reason = None;
         self.record_contact(now);
     }
 
-    /// Followers that keep up.
+    /// Returns the number of followers that are in sync.
     pub(crate) fn replicas_in_sync(&self, turn: &Turn) -> usize {
         self.log.progress.in_sync_count(turn.view.log_range().1, turn.config.replication.max_gap_not_in_sync)
     }
 
-    /// Those that are to follow this log, and what each has of it: also who is away, for as long as this broker leads. `None` of who was not there
-    /// since it began to lead.
+    /// Returns the expected followers and their acknowledged offsets. A disconnected follower stays listed for as long
+    /// as this broker leads. The offset is `None` for a follower that has not connected since this broker began to
+    /// lead.
     fn followers(&self, turn: &Turn) -> BTreeMap<Replica, Option<PhysicalOffset>> {
         if turn.is_slave() {
             return BTreeMap::new();
@@ -182,7 +188,7 @@ impl Leadership {
         };
         let mut followers: BTreeMap<_, _> = known.into_iter().map(|id| (Replica::Broker(id), None)).collect();
         followers.extend(self.links.disconnected.iter().map(|(replica, end)| (*replica, Some(*end))));
-        // One that makes its link anew has two for a moment, and counts with what it held at the most.
+        // A follower that reconnects briefly has two links. The highest offset that it acknowledged counts.
         for (_, session) in self.log.progress.sessions() {
             let end = followers.entry(session.replica).or_default();
             *end = Some(session.acknowledged).max(*end);
@@ -190,11 +196,11 @@ impl Leadership {
         followers
     }
 
-    /// Bytes that each follower is behind, by its `broker_id` or host.
+    /// Returns how many bytes each follower is behind, keyed by its `broker_id` or host.
     pub(crate) fn replica_lags(&self, turn: &Turn) -> BTreeMap<String, i64> {
         let (first, end) = turn.view.log_range();
         let name = |replica: Replica| match (&self.log.member, member_of(replica)) {
-            // In the configuration and here members go by their numbers.
+            // DLedger members are identified by their member numbers, as in the configuration.
             (Some(_), Some(member)) => member.0.to_string(),
             _ => replica.name(),
         };
@@ -204,26 +210,29 @@ impl Leadership {
         self.followers(turn).into_iter().map(lag).collect()
     }
 
-    /// Followers that there should be: those of the configuration, or those that have followed when they are more.
+    /// Returns the expected number of followers: the configured number, or the number of known followers if that is
+    /// higher.
     pub(crate) fn replicas_expected(&self, turn: &Turn) -> usize {
         let configured = turn.config.replication.total as usize;
         let configured = if self.log.member.is_some() { 0 } else { configured.saturating_sub(1) };
         self.followers(turn).len().max(configured)
     }
 
-    /// Whether its log follows another one now.
+    /// Returns whether this broker is currently replicating from another one.
     #[must_use]
     pub fn is_following(&self) -> bool {
         self.links.following.is_some()
     }
 
-    /// Whether bytes of this epoch may be appended: it is on disk, because the leader named it before.
+    /// Returns whether data of this epoch may be appended. The leader must have announced the epoch before, so that it
+    /// is on disk.
     #[must_use]
     pub fn knows_epoch(&self, number: i32) -> bool {
         self.log.epoch_log.accepts_epoch(number)
     }
 
-    /// The log as links see it; `refused` counts the frames of a leader that the store did not take.
+    /// Returns the state of the log that replication links need. `refused` is the number of frames from a leader that
+    /// the store rejected.
     #[must_use]
     pub fn log_state(&self, turn: &Turn, store: &Store, refused: u64) -> LogState {
         let end = store.written();
@@ -251,10 +260,11 @@ impl Leadership {
         }
     }
 
-    /// What a message must wait for before its producer is told; `waits` is whether the producer wants to know.
+    /// Returns the durability that a message must reach before it is acknowledged. `wait_store_ok` is whether the
+    /// producer asked to wait for the message to be stored.
     ///
     /// # Errors
-    /// When it must not be stored, because too few replicas are in sync.
+    /// Fails if the message must be rejected because too few replicas are in sync.
     pub(crate) fn durability_goal(&self, turn: &Turn, wait_store_ok: bool) -> Result<Durability, Error> {
         if self.log.member.is_some() {
             return Ok(Durability { commit: true, ..Durability::default() });
@@ -271,13 +281,14 @@ impl Leadership {
         Ok(Durability { flush: wait_store_ok && turn.waits_for_flush(), replicas, commit: false })
     }
 
-    /// Whether this master began with nothing and has not heard yet who else there is of its name.
+    /// Returns whether this master started empty and still waits for the other brokers of its name to be reported or to
+    /// connect.
     #[must_use]
     pub fn awaits_other_replicas(&self) -> bool {
         self.divergence.expects_others()
     }
 
-    /// A slave has come to the port for the log, and has not followed yet.
+    /// Records the handshake of a slave that has connected to the HA port and is not replicating yet.
     pub(in crate::broker) fn record_handshake(&mut self, turn: &Turn, slave: BrokerId, end: PhysicalOffset) {
         if turn.is_slave() || self.group.is_pre_online() || self.replica().is_some() {
             return;
@@ -286,7 +297,7 @@ impl Leadership {
         self.update_divergence(turn);
     }
 
-    /// A slave follows this master.
+    /// Records that a slave has started to replicate from this master.
     pub(in crate::broker) fn on_follower_connected(&mut self, turn: &Turn, replica: Replica) {
         if !turn.is_slave() && !turn.config.is_elected() {
             if let Replica::Broker(slave) = replica {
@@ -297,14 +308,14 @@ impl Leadership {
         }
     }
 
-    /// NameServers have said who else there is of this master's name.
+    /// Updates the brokers that an empty master waits for, from the members that the NameServers reported.
     pub(crate) fn update_awaited_replicas(&mut self, turn: &Turn, members: &Members, actions: &mut Vec<Action>) {
         if !self.divergence.expects_others() {
             return;
         }
         self.divergence.on_members(turn.identity.id, members, &self.log.progress);
         self.update_divergence(turn);
-        // Until then the container holds it back.
+        // Always report the presence, because the container keeps this master unready until the first report.
         self.group.presence = Some(self.presence());
         actions.extend(self.group.presence.clone().map(Action::SetPresence));
     }
@@ -312,7 +323,7 @@ impl Leadership {
     fn update_divergence(&mut self, turn: &Turn) {
         match self.divergence.divergence_reason() {
             Some(reason) => self.mark_diverged(turn, reason),
-            // That is how each pair begins.
+            // No warning is logged, because every new master-slave pair starts in this state.
             None => self.links.divergence_reason = self.divergence.waiting_reason(),
         }
     }
@@ -328,8 +339,8 @@ impl From<ReplicationEffect> for Action {
     }
 }
 
-/// The divergence state of a broker that starts with a commit log up to `end`. Only a master that starts with no
-/// messages, no known slaves and no pre-online phase has to look for older replicas.
+/// Creates the divergence detector of a broker whose commit log ends at `end` at startup. Only a master that starts
+/// with no messages, no known slaves and no pre-online phase has to look for older replicas.
 pub(crate) fn new_divergence_detector(config: &Broker, group: &GroupState, end: PhysicalOffset) -> DivergenceDetector {
     let is_master = config.dledger.is_none() && config.role != Role::Slave;
     DivergenceDetector::new(is_master && !group.is_pre_online() && end.0 == 0 && group.slaves.ids().next().is_none())

@@ -1,16 +1,18 @@
-//! What the link to a leader may do to this broker's log, and the doing of it: for the actor and for simulators.
+//! The slave side of replication: decides which appends and truncations from the leader are allowed, and applies them.
+//! Used by the actor and by the simulators.
 //!
 //! ```text
-//! bytes at the end, of an epoch that is on disk ---------> appended
-//! bytes for an empty log that is to begin late ----------> refused until the tables (DLedger) and the ends of queues are here
-//! "cut your log back":  in a DLedger group --------------> cut: nobody was told that it is safe
-//!                       under a Controller --------------> cut; copied to a folder of its own first if consumers could see it
-//!                       what a power failure explains ---> copied to a folder of its own, then cut
-//!                       more than that, or all of it ----> kept: this copy stands apart from its leader
+//! append at the end, in an epoch that is on disk ----------> appended
+//! append to an empty log at a nonzero offset --------------> refused until the metadata (DLedger) and the queue ends are known
+//! truncate:  in a DLedger group ---------------------------> truncated: the data was never acknowledged
+//!            in Controller mode ---------------------------> truncated; quarantined first if consumers could see the data
+//!            no more than a power failure explains --------> quarantined in a separate directory, then truncated
+//!            more than that, or the whole log -------------> kept: this replica has diverged from its leader
 //! ```
 //!
-//! A leader without a disk, with an old backup or with another folder than yesterday looks like any other. So a slave that stands apart
-//! gives out what it has, takes neither bytes nor tables of that leader, and waits for somebody who knows which copy counts.
+//! A slave cannot tell whether its leader has lost its disk, was restored from an old backup or was started with the
+//! wrong directory. A diverged slave therefore serves the data that it has, accepts neither log data nor metadata from
+//! that leader, and waits for an operator to decide which data to keep.
 
 use bytes::Bytes;
 
@@ -27,100 +29,101 @@ use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::handler::may_truncate;
 use crate::broker::ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
 
-/// Messages of this time at most are given up for a master that lost power: with ASYNC_FLUSH it syncs every 10 s, and the kernel
-/// writes what is 30 s old.
+/// The longest span of messages that a slave discards on the assumption that its master lost power. With ASYNC_FLUSH
+/// the master flushes every 10 s, and the kernel writes back pages that are 30 s old.
 pub const POWER_FAILURE_MILLIS: i64 = 60_000;
 
-/// What a link asks for.
+/// A change of the local log that the replication link requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicationRequest {
-    /// Bytes are to be appended.
+    /// Append data from the leader.
     Append {
-        /// Who wrote them; 0 when the leader does not say.
+        /// The epoch in which the data was written, or 0 if the leader sends no epochs.
         epoch: i32,
-        /// Where they belong.
+        /// The commit log offset at which the data starts.
         at: PhysicalOffset,
     },
-    /// Everything from here on is to go.
+    /// Truncate the log.
     Truncate {
-        /// The new end.
+        /// The new end of the log.
         to: PhysicalOffset,
     },
 }
 
-/// The log, as far as the answer depends on it.
+/// The state of the local log that a replication decision depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalLog {
-    /// Its oldest byte.
+    /// The offset of the oldest byte.
     pub first: PhysicalOffset,
-    /// Its end.
+    /// The end offset.
     pub end: PhysicalOffset,
-    /// Up to where consumers may have seen it.
+    /// The offset up to which consumers may have read the log.
     pub confirmed: PhysicalOffset,
-    /// Store times of the oldest and the newest message that would go.
+    /// The store times of the oldest and the newest message that the truncation would remove.
     pub truncated_times: Option<(Millis, Millis)>,
-    /// How far the leader's log had gone when it said where its queues end, if that is on disk.
+    /// The leader's log position when it reported the max offsets of its queues, if that report is saved on disk.
     pub queue_ends_position: Option<PhysicalOffset>,
 }
 
-/// The answer.
+/// The decision on a `ReplicationRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicationDecision {
-    /// The bytes may be appended.
+    /// The data may be appended.
     Append,
-    /// The log may be cut.
+    /// The log may be truncated.
     Truncate,
-    /// The log may be cut when what goes was copied.
+    /// The log may be truncated after the removed part has been copied to the quarantine directory.
     Quarantine,
-    /// The log stays as it is, whatever the leader has.
+    /// The log has diverged from the leader's and stays unchanged.
     Diverge,
-    /// Not now.
+    /// The request is refused for now, for the given reason.
     Refuse(&'static str),
 }
 
-/// The log did not do what the link wanted: the link must be made anew.
+/// The failure of an append or truncation. The replication link must be re-established.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicationError {
-    /// It may work the next time.
+    /// The request may succeed on the next attempt.
     Retryable,
-    /// The broker cannot go on.
+    /// The broker cannot continue.
     Fatal(String),
 }
 
 impl Core {
-    /// Whether a link may do this to the log.
+    /// Decides whether the replication link may make this change to the local log.
     #[must_use]
     pub fn decide_replication(&self, request: ReplicationRequest, local: &LocalLog) -> ReplicationDecision {
         let in_dledger = self.ha.log.member.is_some();
         match request {
             ReplicationRequest::Append { epoch, .. } if !self.ha.knows_epoch(epoch) => {
-                ReplicationDecision::Refuse("the leader sends bytes of an epoch it has not named")
+                ReplicationDecision::Refuse("the leader sent data of an epoch that it has not announced")
             }
             ReplicationRequest::Append { at, .. }
                 if at.0 > 0 && local.end.0 == 0 && !self.may_start_log_at_later_offset() =>
             {
-                ReplicationDecision::Refuse("the log begins when the leader's topics and groups are here")
+                ReplicationDecision::Refuse("replication starts once the leader's topics and groups have been fetched")
             }
             ReplicationRequest::Append { at, .. }
                 if at.0 > 0
                     && local.end.0 == 0
                     && !self.ha.queue_ends.has_ends_for(&self.turn, at, local.queue_ends_position, in_dledger) =>
             {
-                ReplicationDecision::Refuse("the log begins when it is known where the leader's queues end")
+                ReplicationDecision::Refuse("replication starts once the max offsets of the leader's queues are known")
             }
             ReplicationRequest::Append { .. } => ReplicationDecision::Append,
             ReplicationRequest::Truncate { .. } if !may_truncate(&self.turn) => {
-                ReplicationDecision::Refuse("a master does not give up what it has")
+                ReplicationDecision::Refuse("a master never truncates its commit log")
             }
             ReplicationRequest::Truncate { .. } if self.ha.log.member.is_some() => ReplicationDecision::Truncate,
-            // The Controller has not chosen between the master and a log with later epochs than its own.
+            // This applies only if the local log has no epoch later than the master's. Otherwise the Controller did not
+            // consider this log when it elected the master.
             ReplicationRequest::Truncate { to }
                 if self.ha.replica().is_some_and(|replica| replica.term() >= self.ha.newest_epoch()) =>
             {
                 let master_is_java =
                     self.ha.replica().is_some_and(|replica| replica.replication_state().master_is_java);
                 match local.truncated_times {
-                    // An empty replica was elected before this one came with the group's whole past.
+                    // An empty replica was elected before this one, which has the group's whole history, came back.
                     Some((oldest, newest)) if to <= local.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
                         ReplicationDecision::Diverge
                     }
@@ -140,13 +143,13 @@ impl Core {
 }
 
 impl Leadership {
-    /// Why this slave copies nothing of its master, if it has more than that one.
+    /// Returns why replication has stopped, if the logs of master and slave have diverged.
     #[must_use]
     pub fn divergence_reason(&self) -> Option<&str> {
         self.links.divergence_reason.as_deref()
     }
 
-    /// This slave keeps what it has.
+    /// Marks the log as diverged, and logs the reason if it has changed. The broker keeps its data.
     pub fn mark_diverged(&mut self, turn: &Turn, reason: String) {
         if self.links.divergence_reason.as_ref() != Some(&reason) {
             tracing::warn!(broker = %turn.identity, "{reason}");
@@ -163,25 +166,26 @@ impl Leadership {
             None => "stop the master, touch give-way in its storePathRootDir, and start it",
         };
         format!(
-            "stands apart: the master lacks everything from {to} on, and this copy goes on to {end}. That is more than a power failure \
-             explains, so it keeps all it has, serves reads and copies nothing. If the master's disk or path is wrong, mend that. If \
-             the master's copy counts: touch {marker_path}, and restart this broker. If this copy counts: {remedy}",
+            "diverged: the master lacks the commit log from {to} on, but this replica's continues to {end}. A power \
+             failure cannot explain that much, so this replica keeps its data, serves reads and stops replicating. \
+             If the master's disk or path is wrong, correct it. To keep the master's data: touch {marker_path}, and \
+             restart this broker. To keep this replica's data: {remedy}",
             end = local.end,
             marker_path = marker_path.display(),
         )
     }
 
-    /// The broker that this one copies, as far as known.
+    /// Returns the last known state of the broker from which this one replicates.
     pub(crate) fn upstream_status(&self) -> UpstreamStatus {
         self.catch_up.upstream()
     }
 
-    /// The master has answered, or not.
+    /// Records the result of polling the master.
     pub(crate) fn on_upstream_status(&mut self, status: UpstreamStatus) {
         self.catch_up.on_upstream_status(status, self.links.following.is_some());
     }
 
-    /// How far this copy is; none of a broker that copies nobody.
+    /// Returns this replica's catch-up status, or `None` if the broker is not a slave.
     pub fn catch_up_status(&mut self, turn: &Turn) -> Option<CatchUpStatus> {
         let is_linked = self.links.following.is_some();
         let end = match &self.log.member {
@@ -189,7 +193,8 @@ impl Leadership {
             None => turn.durable_offset(),
             Some(member) => {
                 let committed = member.raft().leader_committed();
-                // What the group had before its leader was elected is committed with the first record of the leader's term.
+                // Records from before the leader's election are committed only together with the first record of its
+                // term. Until then, its commit offset may be too low.
                 let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == member.term().0);
                 let is_commit_known = epoch.is_some_and(|epoch| committed > epoch.start);
                 let status = if is_commit_known { UpstreamStatus::EndsAt(committed) } else { UpstreamStatus::Unknown };
@@ -201,10 +206,10 @@ impl Leadership {
     }
 }
 
-/// Does to the log what a link brings: [`LinkEvent::Received`] or [`LinkEvent::Truncate`]. Blocks as long as the disk does.
+/// Applies a [`LinkEvent::Received`] or [`LinkEvent::Truncate`] to the log. Blocks on disk I/O.
 ///
 /// # Errors
-/// [`ReplicationError`]; the log is as it was.
+/// Returns a [`ReplicationError`] if the change was refused or failed. The log is then unchanged.
 pub fn apply_replication(
     (core, store): (&mut Core, &mut Store),
     now: Now,
@@ -213,7 +218,7 @@ pub fn apply_replication(
 ) -> Result<(), ReplicationError> {
     match incoming {
         LinkEvent::Received { term, .. } | LinkEvent::Truncate { term, .. } if !core.ha.is_following_in(term) => {
-            tracing::debug!(broker = %core.turn.identity, ?term, "a link of a term that is over brings more");
+            tracing::debug!(broker = %core.turn.identity, ?term, "ignoring data from a replication link of a past term");
             Ok(())
         }
         LinkEvent::Received { epoch, at, ref bytes, .. } => {
@@ -231,7 +236,7 @@ pub fn apply_replication(
             if let ReplicationDecision::Refuse(reason) =
                 core.decide_replication(ReplicationRequest::Append { epoch, at }, &local)
             {
-                tracing::info!(broker = %core.turn.identity, %at, epoch, reason, "the leader's bytes were not taken");
+                tracing::info!(broker = %core.turn.identity, %at, epoch, reason, "refused data from the leader; replication will be retried");
                 return Err(ReplicationError::Retryable);
             }
             let Some((at, bytes)) = strip_overlap(store, at, bytes) else {
@@ -239,7 +244,7 @@ pub fn apply_replication(
                 return Err(ReplicationError::Retryable);
             };
             if let Err(error) = store.append_raw(at, bytes, now.wall) {
-                tracing::warn!(broker = %core.turn.identity, %at, %error, "the leader's bytes were not taken");
+                tracing::warn!(broker = %core.turn.identity, %at, %error, "cannot append data from the leader; replication will be retried");
                 return Err(ReplicationError::Retryable);
             }
             core.handle(now, Event::Replication(incoming), actions);
@@ -253,10 +258,12 @@ pub fn apply_replication(
     }
 }
 
-/// What is new of a leader's bytes: a Java leader repeats the newest that are here. None when it has others.
+/// Removes the prefix of `bytes` that the local log already has, because a Java master resends the newest data. Returns
+/// `None` if the overlapping bytes differ.
 fn strip_overlap(store: &Store, at: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, Bytes)> {
     let overlap = usize::try_from(store.written() - at).unwrap_or(0).min(bytes.len());
-    // Part of a record may be here that does not count as written yet: then the link goes on where it was.
+    // The store may hold part of a record that does not count as written yet. In that case the link simply continues
+    // where it left off.
     if overlap == 0 || at >= store.written() || store.received() == at {
         return Some((at, bytes.clone()));
     }
@@ -265,7 +272,8 @@ fn strip_overlap(store: &Store, at: PhysicalOffset, bytes: &Bytes) -> Option<(Ph
     is_same.then(|| (at + i64::try_from(overlap).unwrap_or(0), bytes.slice(overlap..)))
 }
 
-/// The store does it in a job; its event ends it.
+/// Decides on a truncation and starts it. The store truncates in a background job and reports the completion with an
+/// event.
 fn truncate(
     core: &mut Core,
     store: &mut Store,
@@ -281,7 +289,8 @@ fn truncate(
         ReplicationDecision::Quarantine => store.quarantine_and_truncate(to, now.wall).map(|dir| {
             let dir = dir.display();
             tracing::warn!(broker = %core.turn.identity, %to, %end, %dir,
-                "the master has other bytes: what only this copy has is set aside, and it copies on");
+                "the master has different data at the end of the commit log; quarantined the part that only this \
+                 replica has, and replication continues");
         }),
         ReplicationDecision::Diverge => {
             let reason = core.ha.describe_divergence(&core.turn, to, &local);
@@ -289,12 +298,12 @@ fn truncate(
             return Err(ReplicationError::Retryable);
         }
         ReplicationDecision::Refuse(reason) => {
-            tracing::warn!(broker = %core.turn.identity, %to, reason, "the log was not cut back");
+            tracing::warn!(broker = %core.turn.identity, %to, reason, "refused to truncate the commit log");
             return Err(ReplicationError::Retryable);
         }
     };
     result.map_err(|error| {
-        tracing::warn!(broker = %core.turn.identity, %to, %error, "the log was not cut back");
+        tracing::warn!(broker = %core.turn.identity, %to, %error, "cannot truncate the commit log");
         match error {
             AppendError::TruncateBelowCommitted { .. } => ReplicationError::Fatal(error.to_string()),
             _ => ReplicationError::Retryable,

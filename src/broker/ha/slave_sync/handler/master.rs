@@ -1,4 +1,5 @@
-//! The tables that are not in the log, on their way to slaves of ours: who has which, and who waits for that.
+//! The master side of metadata sync with mqcontainer slaves: tracks which revisions each slave has, and releases the
+//! responses that wait for them.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
@@ -9,11 +10,11 @@ use crate::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
 
 use crate::broker::engine::request::{RequestId, ok};
 
-/// The longest a watch may wait.
+/// The longest time for which a watch request is held.
 const WATCH_MILLIS_MAX: i64 = 30_000;
 
 impl Core {
-    /// A slave watches.
+    /// Handles a slave's `own::WATCH_TABLES` request, a long poll that completes when a metadata table changes.
     pub(crate) fn watch_tables(
         &mut self,
         to: RequestId,
@@ -21,7 +22,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = WatchTablesRequest::decode(&command.ext)?;
-        // Numbers of another life of this broker mean nothing now.
+        // Revisions from another incarnation of this broker are meaningless.
         let slave_revisions =
             if header.life == self.turn.started.wall { revisions(&header) } else { Revisions::default() };
         let until = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
@@ -31,7 +32,7 @@ impl Core {
         Ok(())
     }
 
-    /// What has changed is told, and those who waited for slaves are answered.
+    /// Responds to the watches whose tables have changed, and releases the responses that waited for slaves.
     pub(in crate::broker) fn notify_table_watchers(&mut self, actions: &mut Vec<Action>) {
         let current = self.revisions();
         for to in self.responses.slave_sync.take_due_watches(self.turn.time.steady, current) {

@@ -1,4 +1,4 @@
-//! A master's table becomes the slave's.
+//! The slave side of metadata sync: adopts the tables fetched from the master.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
@@ -11,7 +11,7 @@ use crate::broker::ha::slave_sync::Fetched;
 use crate::broker::metadata::persistence::ConfigFile;
 
 impl Core {
-    /// Takes a table of the master over. Nothing happens when this broker has become a master meanwhile.
+    /// Adopts a table fetched from the master. Does nothing if this broker has become a master in the meantime.
     pub(in crate::broker) fn adopt_table(&mut self, now: Millis, fetched: Fetched, actions: &mut Vec<Action>) {
         if !self.turn.is_slave() {
             return;
@@ -25,17 +25,18 @@ impl Core {
                 if !self
                     .ha
                     .may_adopt_table(table.data_version.state_version, self.metadata.groups.committed_position()) => {}
-            // Its queues go where the log says so.
+            // In DLedger mode, a deleted topic's queues are removed when its record is dispatched, not here.
             Fetched::Topics(table) if self.ha.log.member.is_some() => {
                 self.metadata.topics.adopt_from_master(table);
                 self.metadata.uncommitted.copied(ConfigFile::Topics);
             }
-            // A master may have been elected before it heard of a topic; it has the messages, and so they stay here too.
+            // The master may have been elected before it learned of a topic. It still has the topic's messages, so this
+            // slave keeps them too.
             Fetched::Topics(table)
                 if master_may_have_missed_topics(&self.metadata, &self.ha, table.data_version.state_version) =>
             {
                 for topic in self.metadata.topics.adopt_from_master(table) {
-                    tracing::info!(broker = %self.turn.identity, %topic, "the master has no such topic; its messages stay");
+                    tracing::info!(broker = %self.turn.identity, %topic, "removed a topic that the master does not have; its messages are kept");
                     self.clear_topic_state(&topic, actions);
                 }
             }
@@ -54,10 +55,12 @@ impl Core {
                 }
             }
             Fetched::RequestModes(table) => self.consumption.request_modes.adopt(table),
-            // What consumers and delay levels have done here is further than what the master knows; it takes that over when it joins.
+            // An acting master's consumer and delay offsets are ahead of the master's. The master fetches them in its
+            // pre-online phase.
             Fetched::ConsumerOffsets(_) | Fetched::DelayOffsets(_) if self.ha.group.is_acting() => {}
             Fetched::ConsumerOffsets(offsets) => {
-                // After a crash, the higher offsets of the old file would make this broker skip messages as a master.
+                // Save an offset reset at once. After a crash, the higher offsets in the old file would make this
+                // broker skip messages as a master.
                 if self.consumption.offsets.lacks_rewinds_of(&offsets) {
                     self.responses.files.save_offsets_now(self.turn.time.steady, &self.turn.config);
                 }
@@ -66,14 +69,15 @@ impl Core {
             Fetched::DelayOffsets(_) if !self.schedule.delays.is_idle() => {}
             Fetched::DelayOffsets(content) => {
                 if let Err(error) = self.schedule.delays.adopt_offsets(&content) {
-                    tracing::warn!(broker = %self.turn.identity, %error, "delay offsets of the master cannot be read");
+                    tracing::warn!(broker = %self.turn.identity, %error, "cannot parse the master's delay offsets; keeping the local ones");
                 }
             }
         }
     }
 }
 
-/// Whether a topic that the master of this epoch lacks may be unknown to it rather than deleted. One of ours has deleted what it has listed before.
+/// Returns whether a topic that the master of `epoch` lacks may be unknown to it rather than deleted. If an mqcontainer
+/// master listed the topic earlier in the same epoch, it has deleted it.
 fn master_may_have_missed_topics(catalogue: &Catalogue, leadership: &Leadership, epoch: i64) -> bool {
     let is_new = epoch != catalogue.topics.version().state_version;
     leadership.replica().is_some_and(|replica| is_new || replica.replication_state().master_is_java)

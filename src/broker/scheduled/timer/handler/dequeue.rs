@@ -1,5 +1,7 @@
-//! Timers that the store's wheel says are due go to their real topics: into the own log between two records of progress, or from a slave that
-//! acts for its master to other masters.
+//! Delivery of the timers that the store's timer wheel reports as due to their real topics.
+//!
+//! A master appends the messages to its commit log between two progress records. An acting slave forwards them to other
+//! masters.
 
 use std::sync::Arc;
 
@@ -57,7 +59,7 @@ impl Core {
         if due.delivery == Delivery::Escape {
             return self.schedule.timers.begin_escape(messages, due.progress);
         }
-        // A write that fails takes all that follows it, so the progress is never there without its messages.
+        // A failed write also fails all later writes, so the progress record is never stored without its messages.
         let record = |progress: &TimerProgress| {
             system_message(
                 topic_name::TIMER_PROGRESS,
@@ -76,14 +78,15 @@ impl Core {
     }
 }
 
-/// How this broker would deliver timers now.
+/// Returns how this broker delivers timers, or `None` if it cannot start a batch now.
 pub(crate) fn timer_delivery(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) -> Option<Delivery> {
     let mode =
         leadership.is_delivering(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
     schedule.timers.ready_mode(turn, mode)
 }
 
-/// Tries escapes again that have failed, and asks the master how far it is: one of Java does not say so in its log.
+/// Sends pending escapes, including retries, and queries the master's timer progress, which a Java master does not
+/// record in its commit log.
 pub(crate) fn maintain_timers(
     catalogue: &Catalogue,
     schedule: &mut Schedule,
@@ -91,7 +94,8 @@ pub(crate) fn maintain_timers(
     turn: &Turn,
     actions: &mut Vec<Action>,
 ) {
-    // Who may be elected goes by the log where it can: the master may be further than what survives it.
+    // A broker that may be elected relies on the commit log where possible, because the master's checkpoint may be
+    // ahead of the log that survives a failover.
     let needs_checkpoint = leadership
         .replica()
         .map_or(leadership.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
@@ -105,7 +109,7 @@ pub(crate) fn maintain_timers(
     }
 }
 
-/// Another member has answered code 60.
+/// Handles another member's response to GET_TIMER_CHECK_POINT (60).
 pub(crate) fn on_checkpoint_response(schedule: &mut Schedule, response: &Command) {
     if response.code == response::SUCCESS
         && let Some(progress) = ExternalProgress::decode(&response.body.to_bytes())
@@ -126,24 +130,24 @@ pub(crate) fn on_timer_appended(
     match (&**topic, result) {
         (topic_name::TIMER_PROGRESS, Ok(_)) => {}
         (topic_name::TIMER_PROGRESS, Err(error)) => {
-            tracing::warn!(%broker, %error, "timers not delivered yet");
+            tracing::warn!(%broker, %error, "cannot append a batch of due timers; delivery will be retried");
             schedule.timers.pause(turn.time.steady);
         }
         (_, Ok(appended)) => stats.record_append(turn.time.steady, topic, Some(MessageKind::Delay), &appended),
         (_, Err(error)) if error.code() == response::MESSAGE_ILLEGAL => {
-            tracing::error!(%broker, %topic, %error, "a timer is lost: the log does not take its message");
+            tracing::error!(%broker, %topic, %error, "a timer is lost: the commit log rejects its message as illegal");
         }
         (_, Err(_)) => {}
     }
 }
 
-/// The message as it is delivered, or appended to wait on.
+/// Builds the message to append for a timer: the message for its real topic, or a requeued timer that keeps waiting.
 fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result<NewMessage, UndeliveredReason> {
     let record = RecordView::parse(&timer.record, BodyCrc::Trust).map_err(|_| UndeliveredReason::Unreadable)?;
     let is_allowed = |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
     let mut message = match due_message(catalogue, turn, &timer.record) {
         Ok(message) if is_allowed(&message.topic) => message,
-        // A recall stays in force until its slot is over, whatever happens to its topic.
+        // A recall stays in effect until its slot has passed, even if its topic is deleted.
         Err(UndeliveredReason::Cancelled)
             if timer.should_requeue && record.property(key::TIMER_DEL_UNIQKEY).is_some() =>
         {
@@ -151,7 +155,7 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result
         }
         Err(reason @ (UndeliveredReason::TopicDeletionPending | UndeliveredReason::Cancelled)) => return Err(reason),
         Ok(_) | Err(UndeliveredReason::Unreadable) => {
-            tracing::warn!(broker = %turn.identity, position = %record.physical_offset, "a timer names no topic to go to");
+            tracing::warn!(broker = %turn.identity, position = %record.physical_offset, "a timer has no valid destination topic and is dropped");
             return Err(UndeliveredReason::Unreadable);
         }
     };
@@ -167,7 +171,8 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result
     Ok(message)
 }
 
-/// The properties with the times at which the timer came and went, as Java adds them; none when they are not UTF-8.
+/// Returns the properties with the timer's enqueue and dequeue times added, as in Java, or `None` if they are not
+/// UTF-8.
 fn stamped_properties(record: &RecordView<'_>, now: Millis) -> Option<String> {
     let mut text = str::from_utf8(record.properties).ok()?.to_owned();
     properties::set(&mut text, key::TIMER_ENQUEUE_MS, itoa::Buffer::new().format(record.store_timestamp.0));
@@ -176,7 +181,7 @@ fn stamped_properties(record: &RecordView<'_>, now: Millis) -> Option<String> {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "the test damages a file")]
+#[expect(clippy::disallowed_methods, reason = "the test corrupts a file")]
 mod tests {
     use std::fs::File;
     use std::os::unix::fs::FileExt;
@@ -185,7 +190,7 @@ mod tests {
     use crate::broker::testing::Bench;
     use crate::quorum::testing::elected_leader;
 
-    /// Of two timers the first is damaged. How many come, and whether the log says that they are done with.
+    /// Corrupts the first of two timers. Returns how many are delivered and whether a progress record was written.
     fn deliver_after_corruption(in_group: bool) -> (i64, bool) {
         let mut bench = Bench::new();
         bench.create_topic("t");

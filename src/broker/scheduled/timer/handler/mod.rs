@@ -1,4 +1,5 @@
-//! What a broker tells other members of its timers: 60, 61 (Java: `AdminBrokerProcessor.getTimerCheckPoint`).
+//! Timer requests from other members of the broker group: GET_TIMER_CHECK_POINT (60) and GET_TIMER_METRICS (61) (Java:
+//! `AdminBrokerProcessor.getTimerCheckPoint`).
 
 pub(crate) mod dequeue;
 pub mod recall;
@@ -10,13 +11,14 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::timer::{TimerCheckpoint, TimerCount, TimerMetrics};
 use crate::protocol::command::Command;
 
-/// Lower than any version of a broker that has timer messages: its state version is 0, or more with a controller.
+/// A version lower than that of any broker with timer messages, whose state version is 0, or higher with a controller.
 const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, timestamp: 0 };
 
-/// GET_TIMER_CHECK_POINT.
+/// Handles GET_TIMER_CHECK_POINT.
 ///
-/// A Java master that is back asks every member and does not take part before each has answered with success, also one without a wheel.
-/// It must not take the checkpoint of such a one over, because its own log may hold timers that nobody has delivered since.
+/// A returning Java master queries every member and stays offline until all respond with success, including members
+/// without a timer wheel. Such a member responds with `UNVERSIONED` so that the master does not adopt its checkpoint:
+/// the master's commit log may hold timers that have not been delivered.
 pub(crate) fn checkpoint(turn: &Turn) -> Command {
     let without_wheel =
         || TimerCheckpoint { last_read: turn.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode();
@@ -26,7 +28,7 @@ pub(crate) fn checkpoint(turn: &Turn) -> Command {
     }
 }
 
-/// GET_TIMER_METRICS: what a Java slave copies.
+/// Handles GET_TIMER_METRICS, whose result a Java slave replicates.
 pub(crate) fn metrics(catalogue: &Catalogue, turn: &Turn) -> Command {
     let mut metrics = TimerMetrics { data_version: UNVERSIONED, ..TimerMetrics::default() };
     if let Some(wheel) = turn.view.timer_metrics() {

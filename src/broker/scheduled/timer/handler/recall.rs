@@ -1,9 +1,9 @@
-//! RECALL_MESSAGE (370): a producer takes a timer message back (Java: `RecallMessageProcessor`).
+//! RECALL_MESSAGE (370): a producer cancels a timer message (Java: `RecallMessageProcessor`).
 //!
-//! The recall is a timer of its own in the slot of the message, so it works however old the message is.
+//! The recall is stored as a separate timer in the message's slot, so it works however old the message is.
 //!
 //! ```text
-//! checks -> index: recalled or delivered before? -> checks again -> append, or nothing for a repetition -> response
+//! validate -> index lookup: already recalled or delivered? -> validate again -> append unless duplicate -> response
 //! ```
 
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ use crate::store::{Append, Appended, KeyQuery, NewMessage, ReadError, ReadMode, 
 
 const TAG: &str = "_RECALL_TAG_";
 
-/// A request that has passed its checks.
+/// A validated recall request.
 #[derive(Clone, Debug)]
 pub struct Recall {
     to: RequestId,
@@ -49,25 +49,25 @@ pub struct Recall {
     producer_group: String,
 }
 
-/// What the index knows of the timer.
+/// The status of a timer according to the key index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimerStatus {
-    /// Nothing: it waits, or the index is switched off.
+    /// The index has no entry: the timer is still waiting, or the index is disabled.
     Unknown,
     /// It was recalled before.
     Recalled,
-    /// It was delivered, by a clock that was ahead of the present one.
+    /// The timer was already delivered, before the clock was set back.
     Delivered,
 }
 
-/// What the producer of a timer in this slot is given; none for what a consumer sends again.
+/// Returns the recall handle for the producer of a timer in this slot, or `None` for a consumer's retry message.
 pub(crate) fn handle(turn: &Turn, topic: &str, slot: Millis, unique_key: &str) -> Option<Box<str>> {
     let (broker, time) = (turn.identity.name.clone(), slot.plus(1));
     let handle = RecallHandle { topic: topic.to_owned(), broker, time, unique_key: unique_key.to_owned() };
     (!topic_name::is_retry(topic)).then(|| handle.encode().into())
 }
 
-/// Checks a recall and has its timer looked up; [`on_lookup_done`] follows.
+/// Validates a recall and starts the index lookup of its timer. [`on_lookup_done`] handles the result.
 pub(crate) fn recall(
     catalogue: &Catalogue,
     turn: &Turn,
@@ -82,20 +82,20 @@ pub(crate) fn recall(
     Ok(Action::Scan(Arc::new(Recall { to, handle, client: client.remote, producer_group })))
 }
 
-/// The index was asked: the recall is appended, unless that has happened before.
+/// Handles the result of the index lookup, and appends the recall unless it is a duplicate or too late.
 pub(in crate::broker) fn on_lookup_done(
     core: &mut Core,
     recall: Box<Recall>,
     status: TimerStatus,
     actions: &mut Vec<Action>,
 ) {
-    let Core { metadata: catalogue, ha: leadership, responses: answers, schedule, turn, .. } = core;
+    let Core { metadata: catalogue, ha: leadership, responses, schedule, turn, .. } = core;
     let (to, key, recent) = (recall.to, recall.key(), &mut schedule.timers.recalls);
-    let goal = check_requirements(catalogue, leadership, answers, turn, request::RECALL_MESSAGE, Requirement::Write)
+    let goal = check_requirements(catalogue, leadership, responses, turn, request::RECALL_MESSAGE, Requirement::Write)
         .and_then(|()| leadership.durability_goal(turn, true));
     let rejection = match (goal, recent.get(&key)) {
         (Err(error), _) => error,
-        // The append of the first recall may still fail.
+        // Repeat the lookup, because the append of the first recall may still fail.
         (Ok(_), Some(RecallState::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
         (Ok(_), Some(RecallState::Written)) => return respond_to_repeated_recall(core, &recall, actions),
         (Ok(_), None) if status == TimerStatus::Recalled => return respond_to_repeated_recall(core, &recall, actions),
@@ -116,7 +116,7 @@ fn respond_to_repeated_recall(core: &mut Core, recall: &Recall, actions: &mut Ve
     respond_to_duplicate(core, recall.to, response, actions);
 }
 
-/// The recall is in the log, or not.
+/// Responds to a recall after its append has succeeded or failed.
 pub(in crate::broker) fn on_appended(
     core: &mut Core,
     recall: &Recall,
@@ -125,14 +125,14 @@ pub(in crate::broker) fn on_appended(
     actions: &mut Vec<Action>,
 ) {
     core.schedule.timers.recalls.finish(&recall.key(), result.is_ok());
-    let answer = match result {
+    let response = match result {
         Ok(Appended { end, .. }) => GatedResponse {
             response: recall.response(&core.turn),
             gate: ResponseGate::Stored { durability: goal, end },
         },
         Err(error) => error.to_response().into(),
     };
-    core.respond(recall.to, answer, actions);
+    core.respond(recall.to, response, actions);
 }
 
 fn already_due_error() -> Error {
@@ -167,12 +167,14 @@ fn validate_request(catalogue: &Catalogue, turn: &Turn, header: &RecallRequest<'
 }
 
 impl Recall {
-    /// The slot of the timer, as the handle has it: `timerPrecisionMs` may have changed since.
+    /// Returns the timer's slot as given by the handle. It is not recomputed, because `timerPrecisionMs` may have
+    /// changed.
     fn slot(&self) -> Millis {
         self.handle.time.plus(-1)
     }
 
-    /// What the index finds it by. The timer itself is not found by this key, so an ordinary recall reads no record.
+    /// Returns the recall's index key. The timer itself does not have this key, so the lookup for a first recall reads
+    /// no record.
     fn key(&self) -> String {
         format!("{}+{}+{}", self.slot(), self.handle.topic, self.handle.unique_key)
     }
@@ -213,7 +215,7 @@ impl Recall {
         response
     }
 
-    /// Whether the index has a record of `topic` with this key that has waited in the timer's slot.
+    /// Returns whether the index has a record of `topic` with this key that was scheduled in the timer's slot.
     fn is_indexed(&self, view: &View, topic: &str, key: &str) -> Result<bool, ReadError> {
         let query = KeyQuery { topic, key, is_tag: false, max: usize::MAX, begin: Millis(0), end: Millis(i64::MAX) };
         let (found, slot) = (view.query_key(&query).map_err(ReadError::Failed)?.records, self.slot().to_string());
@@ -237,7 +239,7 @@ impl Scan for Recall {
         Ok(Event::RecallLookedUp { recall: Box::new(self.clone()), status })
     }
 
-    /// A recall that is stored twice does no harm to messages.
+    /// Continues as if the index had no entry, because storing a recall twice is harmless.
     fn failure_event(&self, _: String) -> Event {
         Event::RecallLookedUp { recall: Box::new(self.clone()), status: TimerStatus::Unknown }
     }

@@ -1,4 +1,5 @@
-//! Timers beside Java, which knows only a time up to which all is delivered.
+//! Tests of timers in a broker group with Java brokers, whose checkpoint is only a time up to which all timers are
+//! delivered.
 
 mod recall;
 
@@ -21,7 +22,7 @@ const SLAVE: &str = "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMast
 const REVIVE: &str = "rmq_sys_REVIVE_LOG_c";
 const DAY: i64 = 86_400_000;
 
-/// A timer comes with the log of the master.
+/// Adds a timer to the slave's commit log as if it were replicated from the master.
 fn replicate_timer(slave: &mut Bench, topic: &str, delay: i64, extra_properties: &[(&str, &str)]) {
     let slot = START.plus(delay).to_string();
     let props = [(key::REAL_TOPIC, topic), (key::REAL_QUEUE_ID, "0"), (key::TIMER_OUT_MS, &slot)];
@@ -29,7 +30,7 @@ fn replicate_timer(slave: &mut Bench, topic: &str, delay: i64, extra_properties:
     slave.copied(system_message(WHEEL_TIMER, START, slave.machine.core.turn.store_host(), props, "x".into()));
 }
 
-/// The master is gone for ten seconds; how many timers other masters store.
+/// Lets the slave act as master for ten seconds, and returns how many timers it forwards to other masters.
 fn act_as_master(slave: &mut Bench) -> usize {
     slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     let mut stored = 0;
@@ -45,7 +46,8 @@ fn act_as_master(slave: &mut Bench) -> usize {
     stored
 }
 
-/// A Java master says that it has come so far; whether it would then go on where the slave is.
+/// Reports a Java master's progress to the slave, and returns whether that master would then adopt the slave's
+/// checkpoint.
 fn java_accepts_checkpoint(slave: &mut Bench, delivered: i64) -> bool {
     let java = TimerCheckpoint { last_read: START.plus(delivered), master_queue_offset: 2, ..Default::default() };
     on_checkpoint_response(&mut slave.machine.core.schedule, &command(0, &[], java.encode()));
@@ -65,10 +67,10 @@ fn slave_steps_down_once_its_checkpoint_covers_all_deliveries() {
         std::mem::take(&mut slave.outside).into_iter().filter_map(then).collect::<Vec<_>>()
     };
     let then = escapes(&mut slave, 2).remove(0);
-    assert_eq!(slave.ask(own::STEP_DOWN, &[], "").code, 2, "one is on its way");
+    assert_eq!(slave.ask(own::STEP_DOWN, &[], "").code, 2, "an escape is in flight");
     slave.jobs_run = false;
     slave.event(Event::Escaped { then, result: Ok(()) });
-    assert_eq!(slave.ask(own::STEP_DOWN, &[], "").code, 2, "the wheel has not heard of it");
+    assert_eq!(slave.ask(own::STEP_DOWN, &[], "").code, 2, "the timer wheel has not received the progress yet");
     slave.jobs_run = true;
     slave.pass(0);
     assert_eq!(slave.ask(own::STEP_DOWN, &[], "").code, 0);

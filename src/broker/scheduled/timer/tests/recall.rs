@@ -1,4 +1,4 @@
-//! A recall that was answered with success is in force, and repeating it changes nothing.
+//! Tests that an acknowledged recall stays in effect and that repeating it changes nothing.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ fn send_timer(bench: &mut Bench, body: &str, millis: &str) -> Command {
     command(request::RECALL_MESSAGE, &[("topic", "t"), ("recallHandle", sent.ext.get("recallHandle").unwrap())], "")
 }
 
-/// Sends the requests in one turn; their response codes.
+/// Sends the requests in one turn and returns their response codes.
 fn response_codes(bench: &mut Bench, requests: &[&Command]) -> Vec<i32> {
     bench.send_together(&requests.iter().copied().cloned().collect::<Vec<_>>(), true);
     bench.replies.drain(..).map(|(_, response)| response.code).collect()
