@@ -45,7 +45,11 @@ pub use checked::{
     Transfer,
 };
 pub use encoding::properties as text_of_properties;
+#[expect(deprecated, reason = "the former name stays reachable")]
+pub use error::Place;
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};
+#[expect(deprecated, reason = "the former name stays reachable")]
+pub use host_env::Outside;
 pub use host_env::{HostEnv, ReadFile, Variable};
 pub use properties::properties_text;
 pub use reference_docs::{document, ignored_keys};

@@ -77,6 +77,10 @@ pub enum StoreDirError {
     },
 }
 
+/// Former name of [`StoreDirError`].
+#[deprecated(note = "renamed to `StoreDirError`")]
+pub use self::StoreDirError as FolderError;
+
 /// The reason why an admin request to the container failed. The text becomes the response's remark and uses Java's
 /// wording where Java has one (`BrokerContainerProcessor`).
 #[derive(Debug, thiserror::Error)]

@@ -75,11 +75,14 @@ use shared::Shared;
 #[doc(hidden)]
 pub use crate::cluster::registration;
 pub use api::{Addresses, Configuration, NotReady};
+pub use error::FolderError;
 pub use error::{Error, StartError, StoreDirError};
 pub use process::host::{environment, outside};
 pub use process::{Exit, Outcome, run, run_to_end};
 pub use supervisor::Supervisor;
 pub use supervisor::status::{BrokerStatus, Serving, State};
+#[expect(deprecated, reason = "the former name stays reachable")]
+pub use supervisor::store_dirs::check_folders;
 pub use supervisor::store_dirs::check_store_dirs;
 
 /// Owner name of the container's admin ports, used in logs and metrics.

@@ -24,6 +24,8 @@ mod settings;
 mod table;
 
 pub use error::{Error, StartError};
+#[expect(deprecated, reason = "the former name stays reachable")]
+pub use service::Numbers;
 pub use service::{Handle, Options, RouteCounts, start};
 pub use settings::Settings;
 pub use table::{Limits, Rules};

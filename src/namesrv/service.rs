@@ -90,6 +90,10 @@ pub struct RouteCounts {
     pub topics: usize,
 }
 
+/// Former name of [`RouteCounts`].
+#[deprecated(note = "renamed to `RouteCounts`")]
+pub type Numbers = RouteCounts;
+
 #[derive(Debug, Default)]
 struct SharedCounts {
     brokers: AtomicUsize,
@@ -175,6 +179,13 @@ impl Handle {
             brokers: self.counts.brokers.load(Ordering::Relaxed),
             topics: self.counts.topics.load(Ordering::Relaxed),
         }
+    }
+
+    /// Former name of [`Self::route_counts`].
+    #[deprecated(note = "renamed to `route_counts`")]
+    #[must_use]
+    pub fn numbers(&self) -> RouteCounts {
+        self.route_counts()
     }
 }
 

@@ -40,6 +40,10 @@ pub mod own {
     /// A returning master asks a slave to stop being acting master, and receives the slave's in-flight messages
     /// (broker/ha/acting_master/handler/step_down.rs).
     pub const STEP_DOWN: i32 = 990_103;
+
+    /// Former name of [`STEP_DOWN`].
+    #[deprecated(note = "renamed to `STEP_DOWN`")]
+    pub const STEP_BACK: i32 = STEP_DOWN;
     /// A message from one Controller to another (controller/peer.rs).
     pub const CONTROLLER_PEER: i32 = 990_201;
 }
@@ -301,6 +305,10 @@ codes! {
 pub mod version {
     /// The version that mqcontainer announces: 5.5.0.
     pub const CURRENT: i32 = V5_5_0;
+
+    /// Former name of [`CURRENT`].
+    #[deprecated(note = "renamed to `CURRENT`")]
+    pub const OURS: i32 = CURRENT;
     /// First version whose consumers respond to request 221.
     pub const V3_0_7_SNAPSHOT: i32 = 28;
     /// First version whose consumers send `maxReconsumeTimes` with a message they give back.

@@ -90,6 +90,13 @@ impl Dialect {
             Dialect::Ours => 16,
         }
     }
+
+    /// Former name of [`Self::header_bytes`].
+    #[deprecated(note = "renamed to `header_bytes`")]
+    #[must_use]
+    pub fn head_bytes(self) -> usize {
+        self.header_bytes()
+    }
 }
 
 /// One epoch of a commit log. Everything from `start` to the next epoch's start was written by one incarnation of one
@@ -155,6 +162,10 @@ pub struct TransferHeader {
     pub length: usize,
 }
 
+/// Former name of [`TransferHeader`].
+#[deprecated(note = "renamed to `TransferHeader`")]
+pub type Head = TransferHeader;
+
 /// An error in decoding a replication frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
@@ -198,6 +209,13 @@ impl Hello {
     #[must_use]
     pub fn is_learner(bytes: &[u8; HELLO_BYTES]) -> bool {
         bytes[4..6] == VERSION_OF_LEARNER.to_be_bytes()
+    }
+
+    /// Former name of [`Self::is_learner`].
+    #[deprecated(note = "renamed to `is_learner`")]
+    #[must_use]
+    pub fn is_of_learner(bytes: &[u8; HELLO_BYTES]) -> bool {
+        Self::is_learner(bytes)
     }
 
     /// Returns whether a term of [`HELLO_TERM_BYTES`] follows `bytes`, which must start with [`GREETING`].

@@ -92,6 +92,10 @@ pub enum Requirement {
     Source,
 }
 
+/// Former name of [`Requirement`].
+#[deprecated(note = "renamed to `Requirement`")]
+pub use self::Requirement as Needs;
+
 /// The conditions under which a request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -101,6 +105,10 @@ pub struct RequestPolicy {
     /// The capability that the broker needs to serve the request.
     pub needs: Requirement,
 }
+
+/// Former name of [`RequestPolicy`].
+#[deprecated(note = "renamed to `RequestPolicy`")]
+pub type Terms = RequestPolicy;
 
 /// The default policy also applies to unsupported codes, which are only rejected.
 impl Default for RequestPolicy {
@@ -122,6 +130,13 @@ impl Port {
             Port::Container => container(code),
             Port::Controller => controller(code),
         }
+    }
+
+    /// Former name of [`Self::policy`].
+    #[deprecated(note = "renamed to `policy`")]
+    #[must_use]
+    pub fn terms(self, code: i32) -> Option<RequestPolicy> {
+        self.policy(code)
     }
 }
 

@@ -44,10 +44,24 @@ impl<'p> Properties<'p> {
         parsed
     }
 
+    /// Former name of [`Self::parse`].
+    #[deprecated(note = "renamed to `parse`")]
+    #[must_use]
+    pub fn of(stored: &'p [u8]) -> Properties<'p> {
+        Self::parse(stored)
+    }
+
     /// Whether the producer has asked for a time of delivery.
     #[must_use]
     pub fn has_delivery_time(&self) -> bool {
         self.delay_seconds.or(self.delay_millis).or(self.deliver_at_millis).is_some()
+    }
+
+    /// Former name of [`Self::has_delivery_time`].
+    #[deprecated(note = "renamed to `has_delivery_time`")]
+    #[must_use]
+    pub fn names_time(&self) -> bool {
+        self.has_delivery_time()
     }
 
     /// Returns the requested delivery time of a message stored at `stored`, or `None` if the property is absent or not
@@ -59,6 +73,13 @@ impl<'p> Properties<'p> {
             (None, Some(millis)) => stored.plus(millis.parse().ok()?),
             (None, None) => Millis(self.deliver_at_millis?.parse().ok()?),
         })
+    }
+
+    /// Former name of [`Self::delivery_time`].
+    #[deprecated(note = "renamed to `delivery_time`")]
+    #[must_use]
+    pub fn time(&self, stored: Millis) -> Option<Millis> {
+        self.delivery_time(stored)
     }
 }
 

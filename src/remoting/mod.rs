@@ -56,6 +56,10 @@ pub use greeting::{Greeter, handshake};
 pub use limits::Limits;
 pub use listener::{BACKLOG, Listener, bind};
 pub use outgoing::LazyResponse;
+pub use outgoing::Unbuilt;
+#[expect(deprecated, reason = "the former name stays reachable")]
+pub use request::Left;
+pub use request::Unsent;
 pub use request::{Gate, ReplySlot, Request, RequestOutcome, Service, Ticket, UnsentResponse};
 pub use transport::Transport;
 

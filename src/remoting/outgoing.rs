@@ -15,6 +15,10 @@ pub trait LazyResponse: Debug + Send + Sync {
     fn build(self: Box<Self>) -> Command;
 }
 
+/// Former name of [`LazyResponse`].
+#[deprecated(note = "renamed to `LazyResponse`")]
+pub use self::LazyResponse as Unbuilt;
+
 /// The fields that a response copies from its request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EchoedFields {

@@ -64,6 +64,10 @@ pub struct RequestOutcome {
     pub suspended: bool,
 }
 
+/// Former name of [`RequestOutcome`].
+#[deprecated(note = "renamed to `RequestOutcome`")]
+pub type Left = RequestOutcome;
+
 /// Responds to its request exactly once: through `respond`, or with code 1 if it is dropped first, so that no client
 /// waits in vain.
 #[must_use = "dropping the slot responds with an error"]
@@ -116,9 +120,21 @@ impl ReplySlot {
         self.finish(response, false, Writer::Task);
     }
 
+    /// Former name of [`Self::respond`].
+    #[deprecated(note = "renamed to `respond`")]
+    pub fn answer(self, response: Command) {
+        self.respond(response)
+    }
+
     /// Like `respond`, but the connection's task builds the response.
     pub fn respond_lazily(mut self, response: Box<dyn LazyResponse>) {
         self.deliver(Outgoing::Lazy(self.echo, response), false, Writer::Task);
+    }
+
+    /// Former name of [`Self::respond_lazily`].
+    #[deprecated(note = "renamed to `respond_lazily`")]
+    pub fn answer_unbuilt(self, response: Box<dyn LazyResponse>) {
+        self.respond_lazily(response)
     }
 
     /// Like `respond`, but wakes no task: the response is written when the returned value is sent or dropped. Returns
@@ -131,6 +147,12 @@ impl ReplySlot {
         };
         self.finish(response, false, Writer::Responder);
         connection.map(|connection| UnsentResponse(Some(connection)))
+    }
+
+    /// Former name of [`Self::respond_deferred`].
+    #[deprecated(note = "renamed to `respond_deferred`")]
+    pub fn answer_later(self, response: Command) -> Option<UnsentResponse> {
+        self.respond_deferred(response)
     }
 
     /// Marks the request as held (a long poll), so that its latency is recorded separately (Java:
@@ -237,6 +259,10 @@ impl Drop for ReplySlot {
 #[must_use = "dropping it wakes the connection's task to write the response"]
 #[derive(Debug)]
 pub struct UnsentResponse(Option<Connection>);
+
+/// Former name of [`UnsentResponse`].
+#[deprecated(note = "renamed to `UnsentResponse`")]
+pub use self::UnsentResponse as Unsent;
 
 impl UnsentResponse {
     /// Writes the response on this thread if the socket accepts it immediately.

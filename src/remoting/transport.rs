@@ -95,6 +95,12 @@ impl Transport {
         self.lane_count.store(lane_count.max(1), Ordering::SeqCst);
     }
 
+    /// Former name of [`Self::set_lane_count`].
+    #[deprecated(note = "renamed to `set_lane_count`")]
+    pub fn share_out(&self, lane_count: usize) {
+        self.set_lane_count(lane_count)
+    }
+
     /// Returns the bytes of requests that one lane may hold now.
     pub(super) fn request_share(&self) -> usize {
         let guaranteed = self.limits.request_bytes / 4;
@@ -105,6 +111,12 @@ impl Transport {
     /// Limits the number of open connections, to at most [`Limits::connections`]. Existing connections stay open.
     pub fn set_connection_limit(&self, connections: u64) {
         self.connection_limit.set_limit(connections.min(self.limits.connections));
+    }
+
+    /// Former name of [`Self::set_connection_limit`].
+    #[deprecated(note = "renamed to `set_connection_limit`")]
+    pub fn allow(&self, connections: u64) {
+        self.set_connection_limit(connections)
     }
 
     /// Returns the limit from which each open connection holds a permit.

@@ -120,6 +120,13 @@ impl Broker {
         Broker { addresses, ..self.clone() }
     }
 
+    /// Former name of [`Self::with_addresses`].
+    #[deprecated(note = "renamed to `with_addresses`")]
+    #[must_use]
+    pub fn at(&self, addresses: Addresses) -> Broker {
+        self.with_addresses(addresses)
+    }
+
     /// Builds the options. The caller must also check the values with `config::rules` and discard the result on errors.
     pub(in crate::config) fn from_values(values: Values, origin: Option<PathBuf>) -> Broker {
         let main: u16 = values.number("listenPort");

@@ -203,6 +203,13 @@ impl Controller {
         format!("{} of {}", self.id_of(self.me), self.group)
     }
 
+    /// Former name of [`Self::display_name`].
+    #[deprecated(note = "renamed to `display_name`")]
+    #[must_use]
+    pub fn title(&self) -> String {
+        self.display_name()
+    }
+
     /// Returns the path of the state file. It includes the member id because Java's stock configurations give all
     /// Controllers on a machine the same `controllerStorePath`.
     #[must_use]

@@ -69,4 +69,11 @@ impl Config {
         };
         self.container.namesrv_addrs.iter().all(is_embedded)
     }
+
+    /// Former name of [`Self::uses_only_embedded_namesrv`].
+    #[deprecated(note = "renamed to `uses_only_embedded_namesrv`")]
+    #[must_use]
+    pub fn names_only_itself(&self) -> bool {
+        self.uses_only_embedded_namesrv()
+    }
 }

@@ -103,6 +103,13 @@ impl Section {
         }
     }
 
+    /// Former name of [`Self::obsolete_keys`].
+    #[deprecated(note = "renamed to `obsolete_keys`")]
+    #[must_use]
+    pub fn folklore(self) -> &'static [(&'static str, &'static str)] {
+        self.obsolete_keys()
+    }
+
     /// Returns whether `name` is an implemented, refused, obsolete or Java-only key of this section.
     #[must_use]
     pub fn knows(self, name: &str) -> bool {
@@ -128,6 +135,13 @@ impl Section {
     pub fn other_section_with(self, name: &str) -> Option<&'static str> {
         let mut others = Section::ALL.into_iter().filter(|other| *other != self);
         others.find(|other| other.key(name).is_some()).map(Section::title)
+    }
+
+    /// Former name of [`Self::other_section_with`].
+    #[deprecated(note = "renamed to `other_section_with`")]
+    #[must_use]
+    pub fn elsewhere(self, name: &str) -> Option<&'static str> {
+        self.other_section_with(name)
     }
 
     /// Returns the known key closest to `name`, ignoring case, if at most a third of its characters differ.

@@ -108,6 +108,13 @@ impl BrokerStatus {
         display_name::format_name(&self.identity, self.member)
     }
 
+    /// Former name of [`Self::display_name`].
+    #[deprecated(note = "renamed to `display_name`")]
+    #[must_use]
+    pub fn title(&self) -> String {
+        self.display_name()
+    }
+
     /// Returns the broker id that clients and `mqadmin clusterList` see. In DLedger and Controller mode it depends on
     /// the current role.
     #[must_use]
@@ -186,6 +193,13 @@ impl BrokerStatus {
         }
     }
 
+    /// Former name of [`Self::replication_progress`].
+    #[deprecated(note = "renamed to `replication_progress`")]
+    #[must_use]
+    pub fn copying(&self) -> Option<CatchUpStatus> {
+        self.replication_progress()
+    }
+
     /// Returns the replication source, if known: the master's address or the DLedger leader's member name.
     #[must_use]
     pub fn replication_source(&self) -> Option<String> {
@@ -193,6 +207,13 @@ impl BrokerStatus {
             Some(_) => self.standing.as_ref()?.leader.map(|leader| leader.to_string()),
             None => self.upstream.address.clone().or_else(|| self.upstream.ha_address.clone()),
         }
+    }
+
+    /// Former name of [`Self::replication_source`].
+    #[deprecated(note = "renamed to `replication_source`")]
+    #[must_use]
+    pub fn original(&self) -> Option<String> {
+        self.replication_source()
     }
 
     /// Explains why a replica is ready without a reachable source, or why it is not ready. Empty if it has caught up.
@@ -236,6 +257,10 @@ impl State {
     /// All values that [`State::name`] can return.
     pub const NAMES: [&str; 6] = ["starting", "joining", "serving", "failed", "stopping", "stopped"];
 
+    /// Former name of [`Self::NAMES`].
+    #[deprecated(note = "renamed to `NAMES`")]
+    pub const WORDS: [&str; 6] = Self::NAMES;
+
     /// Returns the state's name, a single lower-case word.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -247,6 +272,13 @@ impl State {
             State::Stopping => "stopping",
             State::Stopped => "stopped",
         }
+    }
+
+    /// Former name of [`Self::name`].
+    #[deprecated(note = "renamed to `name`")]
+    #[must_use]
+    pub fn word(&self) -> &'static str {
+        self.name()
     }
 
     /// Returns whether the broker serves clients.
@@ -299,6 +331,13 @@ impl State {
     #[must_use]
     pub fn has_diverged(&self) -> bool {
         matches!(self, State::Serving(Serving { apart: Some(_), .. }))
+    }
+
+    /// Former name of [`Self::has_diverged`].
+    #[deprecated(note = "renamed to `has_diverged`")]
+    #[must_use]
+    pub fn stands_apart(&self) -> bool {
+        self.has_diverged()
     }
 
     /// Returns whether the broker is running but has stopped handling requests, typically because its disk is blocked.

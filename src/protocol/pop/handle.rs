@@ -40,6 +40,13 @@ impl Source {
         }
     }
 
+    /// Former name of [`Self::from_topic`].
+    #[deprecated(note = "renamed to `from_topic`")]
+    #[must_use]
+    pub fn of(stored_in: &str) -> Source {
+        Self::from_topic(stored_in)
+    }
+
     /// Returns the topic that stores a message which `group` popped from `topic`.
     #[must_use]
     pub fn topic<'t>(self, topic: &'t str, group: &str) -> Cow<'t, str> {

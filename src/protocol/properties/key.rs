@@ -21,6 +21,10 @@ pub const REAL_TOPIC: &str = "REAL_TOPIC";
 pub const REAL_QUEUE_ID: &str = "REAL_QID";
 /// mqcontainer only: on a record that changes a DLedger group's metadata tables, the topic that the change deletes.
 pub const DELETED_TOPIC: &str = "MQC_GONE_TOPIC";
+
+/// Former name of [`DELETED_TOPIC`].
+#[deprecated(note = "renamed to `DELETED_TOPIC`")]
+pub const GONE_TOPIC: &str = DELETED_TOPIC;
 /// "true": prepared message of a transaction.
 pub const TRANSACTION_PREPARED: &str = "TRAN_MSG";
 /// The producer group to contact for a transaction check-back.

@@ -32,6 +32,7 @@ pub use envelopes::{
 };
 pub use membership::{MEMBERS_MAX, Membership, MembershipId};
 pub use message::Message;
+pub use roster::Life;
 pub use roster::{Frame, Incarnation, ROSTER_MAX, Roster};
 
 /// A term of a group: Raft's `currentTerm`, and the number of the [`super::ha::Epoch`] its leader writes.

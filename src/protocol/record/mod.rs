@@ -105,6 +105,10 @@ pub struct RecordHeader {
     pub magic: i32,
 }
 
+/// Former name of [`RecordHeader`].
+#[deprecated(note = "renamed to `RecordHeader`")]
+pub type RecordHead = RecordHeader;
+
 impl RecordHeader {
     /// Reads size and magic.
     ///

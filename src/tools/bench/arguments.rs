@@ -72,6 +72,12 @@ impl Arguments {
             shared.namesrv = shared.namesrv.take().or(namesrv);
         }
     }
+
+    /// Former name of [`Self::set_default_namesrv`].
+    #[deprecated(note = "renamed to `set_default_namesrv`")]
+    pub fn ask(&mut self, namesrv: Option<String>) {
+        self.set_default_namesrv(namesrv)
+    }
 }
 
 /// The two kinds of load.
