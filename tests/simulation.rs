@@ -1,6 +1,6 @@
-//! Deterministic simulations: production code runs on simulated time, disks and networks, and a seed chooses the faults.
+//! Deterministic simulations: production code runs on simulated time, disks and networks. A seed chooses the faults.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, also in shared helpers")]
 
 mod support;
 

@@ -1,5 +1,6 @@
-//! An application that sends and consumes all the time, whatever operators do to its brokers. In the end everything that was acknowledged must be in
-//! sight: where the NameServer sends clients, and at the place where a consumer has seen it.
+//! A test application that keeps sending and consuming while a test reconfigures or restarts its brokers. At the end,
+//! every acknowledged message must be readable from the master that the NameServer returns, and at the queue offset at
+//! which the consumer first read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,13 +14,13 @@ use crate::support::{DEADLINE, Peer, until};
 
 const TOPIC: &str = "Application";
 
-/// Each has a connection of its own, and sends one message after the other.
+/// Number of producers per broker name. Each has its own connection and sends one message at a time.
 const PRODUCERS: usize = 3;
 
-/// From an answer to the next message, and from one look at a queue to the next.
+/// Pause between a response and the next send, and between two pulls from an empty queue.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Java: `sendMsgTimeout`.
+/// Timeout of a send or pull, equal to the Java client's default `sendMsgTimeout`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct Application {
@@ -30,12 +31,12 @@ pub struct Application {
 
 struct Shared {
     namesrv: String,
-    /// What each broker name has acknowledged.
+    /// Bodies of the acknowledged messages, by broker name.
     sent: Mutex<BTreeMap<String, BTreeSet<String>>>,
     stopping: AtomicBool,
 }
 
-/// Reads the queue of each broker name from its begin.
+/// A consumer that reads queue 0 of each broker name from offset 0.
 struct Consumer {
     peer: Peer,
     shared: Arc<Shared>,
@@ -43,7 +44,7 @@ struct Consumer {
 }
 
 impl Application {
-    /// Begins to use these broker names.
+    /// Starts the consumer, and producers for each of `broker_names`.
     pub fn start(namesrv: &str, broker_names: &[&str]) -> Application {
         let shared = Shared { namesrv: namesrv.to_owned(), sent: Mutex::default(), stopping: AtomicBool::new(false) };
         let shared = Arc::new(shared);
@@ -53,21 +54,22 @@ impl Application {
         application
     }
 
-    /// Sends to one more.
+    /// Starts producers for one more broker name.
     pub fn add_producers(&mut self, name: &str) {
         self.shared.sent(|sent| sent.insert(name.to_owned(), BTreeSet::new()));
         let producer = |number| tokio::spawn(Arc::clone(&self.shared).produce(name.to_owned(), number));
         self.producers.extend((0..PRODUCERS).map(producer));
     }
 
-    /// Waits until so many more messages are acknowledged by a broker name.
+    /// Waits until the broker name `name` has acknowledged `count` more messages.
     pub async fn wait_for_acks(&self, name: &str, count: usize) {
         let acknowledged = || self.shared.sent(|sent| sent[name].len());
         let target = acknowledged() + count;
-        until(&format!("{name} takes {count} more messages"), || async { acknowledged() >= target }).await;
+        until(&format!("{name} acknowledges {count} more messages"), || async { acknowledged() >= target }).await;
     }
 
-    /// Ends it. Everything that was acknowledged is found by the consumer, and what that has seen is still there, in its place.
+    /// Stops the application. Asserts that the consumer receives every acknowledged message, and that a new consumer
+    /// reads the same messages at the same queue offsets.
     pub async fn finish(self) -> AckedMessages {
         self.shared.stopping.store(true, Ordering::Relaxed);
         for producer in self.producers {
@@ -82,18 +84,19 @@ impl Application {
             let common_len = first.len().min(fresh_consumer.received[name].len());
             assert!(
                 first[..common_len] == fresh_consumer.received[name][..common_len],
-                "{name}: other messages than before"
+                "{name}: a second read returned different messages"
             );
         }
         sent
     }
 }
 
-/// All that was acknowledged, by broker name.
+/// Bodies of all acknowledged messages, by broker name.
 pub struct AckedMessages(BTreeMap<String, BTreeSet<String>>);
 
 impl AckedMessages {
-    /// All of a broker name is at one of its brokers, too.
+    /// Asserts that the broker at the address `broker` has every message that was acknowledged for the broker name
+    /// `name`.
     pub async fn assert_stored_on(&self, name: &str, broker: &str) {
         let (peer, mut bodies) = (Peer::new(), Vec::new());
         let reading = async {
@@ -101,7 +104,7 @@ impl AckedMessages {
                 pull_more(&peer, broker, &mut bodies).await;
             }
         };
-        assert!(tokio::time::timeout(DEADLINE, reading).await.is_ok(), "{broker} has {} messages only", bodies.len());
+        assert!(tokio::time::timeout(DEADLINE, reading).await.is_ok(), "{broker} has only {} messages", bodies.len());
     }
 }
 
@@ -114,7 +117,8 @@ impl Shared {
         self.stopping.load(Ordering::Relaxed)
     }
 
-    /// Each message again until it is acknowledged, at the master that was there last, then at the one that the NameServer names.
+    /// Sends messages until the application stops, retrying each until it is acknowledged. The first attempt goes to
+    /// the cached master, and each retry to the master that the NameServer returns.
     async fn produce(self: Arc<Shared>, name: String, number: usize) {
         let (peer, mut cached_master) = (Peer::new(), None);
         for message in 0.. {
@@ -149,7 +153,7 @@ async fn send(peer: &Peer, cached_master: &mut Option<String>, body: &str) -> bo
     is_sent
 }
 
-/// The next messages after those that were found.
+/// Pulls the messages that follow those already in `bodies`, and appends them.
 async fn pull_more(peer: &Peer, broker: &str, bodies: &mut Vec<String>) {
     let from = QueueOffset(i64::try_from(bodies.len()).unwrap());
     let batch = match tokio::time::timeout(REQUEST_TIMEOUT, peer.pull(broker, TOPIC, from)).await {
@@ -165,7 +169,8 @@ async fn pull_more(peer: &Peer, broker: &str, bodies: &mut Vec<String>) {
     bodies.extend(batch);
 }
 
-/// How many of these are not among those that were found, or a few less.
+/// Counts the messages of `sent` that are not in `bodies`. While `bodies` is shorter than `sent`, the result is only a
+/// lower bound.
 fn missing_count(bodies: &[String], sent: &BTreeSet<String>) -> usize {
     if bodies.len() < sent.len() {
         return sent.len() - bodies.len();
@@ -186,7 +191,7 @@ impl Consumer {
         self
     }
 
-    /// What is new at each master.
+    /// Pulls new messages from the master of each broker name.
     async fn poll_masters(&mut self) {
         for name in self.shared.sent(|sent| sent.keys().cloned().collect::<Vec<_>>()) {
             match self.shared.master(&self.peer, &name).await {
@@ -209,6 +214,6 @@ impl Consumer {
             }
         };
         let result = tokio::time::timeout(DEADLINE, reading).await;
-        assert!(result.is_ok(), "{} acknowledged messages are out of sight", missing(&self.received));
+        assert!(result.is_ok(), "{} acknowledged messages could not be consumed", missing(&self.received));
     }
 }

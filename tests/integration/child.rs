@@ -1,4 +1,4 @@
-//! The program as a process of its own.
+//! Runs the `mqcontainer` binary as a child process.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -15,7 +15,7 @@ pub struct Child {
 }
 
 impl Child {
-    /// Starts `mqcontainer` with so many brokers.
+    /// Starts `mqcontainer` with the given number of brokers.
     pub fn start(brokers: usize) -> Outcome<Child> {
         let tables: String = (0..brokers).map(|number| broker_table(&format!("b{number}"), free_port())).collect();
         Child::start_with(&tables)
@@ -38,12 +38,12 @@ impl Child {
         self.process.id()
     }
 
-    /// With `container.toml` and all data.
+    /// Returns the directory that holds `container.toml` and all data.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Reads the table to its last line, or to the end of a process that does not start; returns it.
+    /// Reads and returns the startup banner. If the process fails to start, returns its output up to its exit.
     pub fn wait_until_ready(&mut self) -> Outcome<String> {
         let mut banner = String::new();
         while self.stdout.read_line(&mut banner)? > 0 {
@@ -54,21 +54,21 @@ impl Child {
         Ok(banner)
     }
 
-    /// SIGTERM, and the end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn stop(mut self) -> Outcome<ExitStatus> {
         let id = rustix::process::Pid::from_child(&self.process);
         rustix::process::kill_process(id, rustix::process::Signal::TERM)?;
         Ok(self.process.wait()?)
     }
 
-    /// The end of a process that ends by itself.
+    /// Waits for the process to exit, without sending it a signal.
     pub fn wait_for_exit(mut self) -> Outcome<ExitStatus> {
         Ok(self.process.wait()?)
     }
 }
 
 impl Drop for Child {
-    /// A test that fails leaves no process behind.
+    /// Kills the process, so that a failed test does not leave it running.
     fn drop(&mut self) {
         if !matches!(self.process.try_wait(), Ok(Some(_))) {
             let _ = self.process.kill();

@@ -1,4 +1,4 @@
-//! Every example runs, says something and exits 0.
+//! Tests that every example runs, prints the expected output and exits with code 0.
 
 use std::process::Command;
 
@@ -8,11 +8,11 @@ fn assert_example_prints(name: &str, expected: &[&str]) {
     if !cfg!(debug_assertions) {
         cargo.arg("--release");
     }
-    let output = cargo.output().unwrap_or_else(|error| panic!("cargo does not run: {error}"));
+    let output = cargo.output().unwrap_or_else(|error| panic!("cannot run cargo: {error}"));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{name}: {}\n{text}\n{}", output.status, String::from_utf8_lossy(&output.stderr));
     for fragment in expected {
-        assert!(text.contains(fragment), "{name} does not say {fragment:?}:\n{text}");
+        assert!(text.contains(fragment), "{name} did not print {fragment:?}:\n{text}");
     }
 }
 

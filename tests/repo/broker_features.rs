@@ -1,14 +1,15 @@
-//! Keeps the features of `src/broker/` apart: only a handler names `Action`, `Core` or another feature.
+//! Check that the features of `src/broker/` are independent: only a handler may name `Action`, `Core` or another
+//! feature.
 //!
-//! The check resolves every path in a state file to the module that defines the item, following `super::`, brace lists,
-//! renames and re-exports.
+//! The check resolves every path in a state file (a file of a feature other than its handler) to the module that
+//! defines the item, following `super::`, brace lists, renames and re-exports.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed assumption should fail the test")]
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::source_rules::sources;
 
-/// Directories that join the features, and may therefore name all of them.
+/// Directories that connect the features, and may therefore name all of them.
 const WIRING: [&str; 3] = ["engine", "requests", "runtime"];
 
 /// Directories whose subdirectories are features. Their `mod.rs` holds the state of these features together.
@@ -32,7 +33,8 @@ const SHARED: [&str; 14] = [
     "offsets",
 ];
 
-/// The way back into the broker: a read or a background task reports its result as an event, through the runtime.
+/// Modules that a state file may name in order to report back to the broker: a read or a background task delivers its
+/// result as an event, through the runtime.
 const INPUT: [&str; 2] = ["engine::event", "runtime"];
 
 /// The segments of a path.
@@ -43,7 +45,7 @@ type Path = Vec<String>;
 struct Module {
     /// The target of each imported name.
     imports: BTreeMap<String, Path>,
-    /// Imports and paths in the code.
+    /// All paths that occur in imports or in the code.
     paths: Vec<Path>,
 }
 
@@ -63,7 +65,7 @@ fn tokens(code: &str) -> Vec<&str> {
                     is_escaped = character == '\\' && !is_escaped;
                     is_end
                 };
-                rest.find(is_end).expect("a string literal ends") + 1
+                rest.find(is_end).expect("unterminated string literal") + 1
             }
             _ if is_name(first) => rest.find(|character| !is_name(character)).unwrap_or(rest.len()),
             _ => first.len_utf8(),
@@ -127,7 +129,7 @@ impl Module {
 struct Modules(BTreeMap<Path, Module>);
 
 impl Modules {
-    /// Takes the code of files, with their paths below `src/broker/`.
+    /// Parses files given as pairs of a path relative to `src/broker/` and the file's code.
     fn parse<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Modules {
         let modules = files.into_iter().map(|(file, code)| {
             let segments = file.trim_end_matches(".rs").split('/').filter(|segment| *segment != "mod");
@@ -136,8 +138,8 @@ impl Modules {
         Modules(modules.collect())
     }
 
-    /// The path from the crate root of what `path` means in the module `from`. `None` if it starts at another crate or
-    /// at a local item.
+    /// Resolves `path`, as written in the module `from`, to a path from the crate root. Returns `None` if it starts at
+    /// another crate or at a local item.
     fn resolve(&self, from: &[String], path: &[String]) -> Option<Path> {
         let mut at = from.to_vec();
         for (index, segment) in path.iter().enumerate() {
@@ -160,7 +162,7 @@ impl Modules {
         Some(at)
     }
 
-    /// Everything that a state file names and must not, as `module names item`.
+    /// Returns every forbidden reference in a state file, formatted as `module names item`.
     fn violations(&self) -> BTreeSet<String> {
         let mut violations = BTreeSet::new();
         for (name, module) in self.0.iter().filter(|(name, _)| is_state(&name[1..])) {
@@ -179,7 +181,7 @@ fn is_within(path: &[String], modules: &[&str]) -> bool {
     modules.iter().any(|module| path.starts_with(&format!("{module}::")))
 }
 
-/// The feature that a module or item belongs to.
+/// Returns the feature that a module or item belongs to.
 fn feature(path: &[String]) -> Option<&[String]> {
     path.get(..if is_within(path, &GROUPS) { 2 } else { 1 })
 }

@@ -1,9 +1,10 @@
-//! What pages speak of exists: files, headings behind links, keys, metrics, commands with their flags, tests and variables.
+//! Checks that everything the documentation mentions exists: files, link targets, configuration keys, metrics, commands
+//! and their flags, tests and environment variables.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
     clippy::expect_used,
-    reason = "tests stand outside of the program"
+    reason = "tests use real files and processes"
 )]
 
 use std::collections::BTreeSet;
@@ -27,7 +28,7 @@ fn documents() -> Vec<Document> {
     all.map(|path| Document { text: fs::read_to_string(&path).unwrap(), path }).collect()
 }
 
-/// All files of the package that pages speak of, with their paths from its root.
+/// Returns the files that the documentation may refer to, as paths relative to the package root.
 fn source_files() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut pending: Vec<PathBuf> = ["src", "tests", "benches", "examples", "docs"].map(|name| root.join(name)).into();
@@ -42,24 +43,25 @@ fn source_files() -> Vec<String> {
     files
 }
 
-/// What is set as code within sentences and tables.
+/// Returns the inline code spans of a Markdown text, excluding fenced blocks.
 fn code_spans(text: &str) -> Vec<&str> {
     let outside_of_blocks = text.split("```").step_by(2);
     outside_of_blocks.flat_map(|prose| prose.lines().flat_map(|line| line.split('`').skip(1).step_by(2))).collect()
 }
 
-/// The blocks of one language.
+/// Returns the contents of the fenced code blocks in `language`.
 fn code_blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
     let fence = format!("```{language}\n");
     let mut found = Vec::new();
     for (start, _) in text.match_indices(&fence) {
         let rest = &text[start + fence.len()..];
-        found.push(&rest[..rest.find("```").expect("a block ends")]);
+        found.push(&rest[..rest.find("```").expect("unterminated code block")]);
     }
     found
 }
 
-/// As pages are shown: `## When a slave's gone` is `#when-a-slaves-gone`.
+/// Returns the anchors that a Markdown renderer generates for the headings. For example, `## When a slave's gone`
+/// becomes `#when-a-slaves-gone`.
 fn anchors(text: &str) -> BTreeSet<String> {
     let headings = text.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
     let anchor = |heading: &str| {
@@ -71,7 +73,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
 
 #[test]
 fn links_resolve() {
-    let mut dead = Vec::new();
+    let mut broken_links = Vec::new();
     for document in documents() {
         for (start, _) in document.text.match_indices("](") {
             let target = document.text[start + 2..].split(')').next().unwrap_or_default();
@@ -85,14 +87,14 @@ fn links_resolve() {
                 anchor => fs::read_to_string(&path).is_ok_and(|text| anchors(&text).contains(anchor)),
             };
             if !exists {
-                dead.push(format!("{}: {target}", document.path.display()));
+                broken_links.push(format!("{}: {target}", document.path.display()));
             }
         }
     }
-    assert_eq!(dead, [""; 0]);
+    assert_eq!(broken_links, [""; 0]);
 }
 
-/// All keys of a table and of those in it.
+/// Adds the keys of `table` and of all its nested tables to `found`.
 fn collect_keys(table: &toml::Table, found: &mut BTreeSet<String>) {
     for (key, value) in table {
         match value {
@@ -107,7 +109,7 @@ fn collect_keys(table: &toml::Table, found: &mut BTreeSet<String>) {
 
 #[test]
 fn keys_and_metrics_exist() {
-    let (known, series) = (config::document(), catalogue::document());
+    let (key_reference, metric_reference) = (config::document(), catalogue::document());
     let mut unknown = Vec::new();
     for document in documents() {
         let mut used = BTreeSet::new();
@@ -117,33 +119,35 @@ fn keys_and_metrics_exist() {
                 &mut used,
             );
         }
-        // Keys of tables within tables are listed with the name of theirs: `log.file`.
-        let is_listed = |key: &str| ["`", "."].iter().any(|before| known.contains(&format!("{before}{key}` |")));
+        // The reference lists a key of a nested table with the table's name as a prefix, such as `log.file`.
+        let is_listed =
+            |key: &str| ["`", "."].iter().any(|before| key_reference.contains(&format!("{before}{key}` |")));
         unknown.extend(used.into_iter().filter(|key| !is_listed(key)));
         let words = document.text.split(|ch: char| !ch.is_ascii_alphanumeric() && ch != '_');
         let metrics = words.filter(|word| word.starts_with("mqcontainer_") || word.starts_with("rocketmq_"));
         let is_histogram_series = |word: &str| {
             let name = ["_bucket", "_count", "_sum"].iter().find_map(|end| word.strip_suffix(end));
-            name.is_some_and(|name| series.contains(name))
+            name.is_some_and(|name| metric_reference.contains(name))
         };
-        // One that ends so stands for all that begin so.
-        let is_unknown = |word: &&str| !series.contains(*word) && !is_histogram_series(word) && !word.ends_with('_');
+        // A word that ends in `_` is a prefix that stands for a family of metrics.
+        let is_unknown =
+            |word: &&str| !metric_reference.contains(*word) && !is_histogram_series(word) && !word.ends_with('_');
         unknown.extend(metrics.filter(is_unknown).map(str::to_owned));
     }
     assert_eq!(unknown, [""; 0]);
 }
 
-/// `fileReservedTime`, and neither `/metrics` nor `SYNC_MASTER` nor the flags `-aS`.
+/// Returns true for a word like `fileReservedTime`, but not for `/metrics`, `SYNC_MASTER` or the flags `-aS`.
 fn is_in_camel_case(word: &str) -> bool {
     let is_lowercase = |ch: char| ch.is_ascii_lowercase();
     word.chars().take(2).all(is_lowercase) && word.contains(|ch: char| ch.is_ascii_uppercase())
 }
 
-/// Of Kubernetes.
+/// Camel-case names that belong to other products, currently only Kubernetes.
 const THIRD_PARTY_NAMES: [&str; 1] = ["terminationGracePeriodSeconds"];
 
-/// A key is one of the configuration's. Other names that are written alike (files, requests, commands of `mqadmin`) stand in the code, or in what
-/// the tests ask Java's tools.
+/// Each camel-case name must be a configuration key, or occur in the source code or in the scripts that drive Java's
+/// tools in tests. The latter two cover file names, requests and `mqadmin` commands.
 #[test]
 fn camel_case_names_in_prose_exist() {
     let defines_names = |file: &String| file.starts_with("src/") || file.ends_with(".script");
@@ -166,7 +170,8 @@ fn camel_case_names_in_prose_exist() {
     assert_eq!(unknown_in("`fileReservedTime` and `fileReservdTime = 72`"), ["fileReservdTime"]);
 }
 
-/// `store/commit_log/flush.rs`, `tests/simulation/brokers/bugs.rs`, `broker/engine`: the end of a path, or a folder.
+/// A reference may be any suffix of the path of a file or directory, such as `store/commit_log/flush.rs`,
+/// `tests/simulation/brokers/bugs.rs` or `broker/engine`.
 #[test]
 fn referenced_source_paths_exist() {
     let files = source_files();
@@ -193,17 +198,18 @@ fn referenced_source_paths_exist() {
     );
 }
 
-/// What `mqcontainer COMMAND --help` says; the whole program's without a command.
+/// Returns the output of `mqcontainer COMMAND --help`, or `None` if there is no such subcommand. An empty `command`
+/// gives the top-level help.
 fn help(command: &[&str]) -> Option<String> {
     let mut program = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
     let output = program.args(command).arg("--help").output().unwrap();
     output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
 }
 
-/// What commands are looked up in.
+/// Checks documented commands against the manifest and the sources.
 struct CommandChecker {
     manifest: String,
-    /// Of tests and benches, with their paths.
+    /// The path and contents of each file of the tests, benches and examples.
     sources: Vec<(String, String)>,
 }
 
@@ -216,9 +222,9 @@ impl CommandChecker {
         CommandChecker { manifest: fs::read_to_string("Cargo.toml").unwrap(), sources }
     }
 
-    /// Whether a program of tests has a test or a module that is called like this.
-    fn has_test(&self, program: &str, filter: &str) -> bool {
-        let (dir, file) = (format!("tests/{program}/"), format!("tests/{program}.rs"));
+    /// Returns whether each segment of `filter` matches a function or module of the test target `target`.
+    fn has_test(&self, target: &str, filter: &str) -> bool {
+        let (dir, file) = (format!("tests/{target}/"), format!("tests/{target}.rs"));
         let sources = self.sources.iter().filter(|(path, _)| path.starts_with(&dir) || *path == file);
         let names: Vec<&str> = sources
             .flat_map(|(_, text)| text.lines())
@@ -230,7 +236,8 @@ impl CommandChecker {
         filter.split("::").all(|part| names.iter().any(|name| name.contains(part)))
     }
 
-    /// Why a command cannot be run; none where it can, or is not one of ours.
+    /// Returns the reason why a documented command would not run. Returns `None` if it is valid, or if it is not a
+    /// `cargo`, `mqcontainer` or `mqadmin` command.
     fn command_error(&self, command: &str) -> Option<String> {
         let command = command.split(" #").next().unwrap_or_default();
         let is_variable = |word: &&str| word.split_once('=').is_some_and(|(name, _)| !name.starts_with('-'));
@@ -243,7 +250,7 @@ impl CommandChecker {
                     let mut scripts = self.sources.iter().filter(|(path, _)| path.ends_with(".script"));
                     scripts.any(|(_, text)| text.lines().any(|line| line.split(' ').next() == Some(tool)))
                 };
-                words.get(1).filter(|tool| !is_tested(tool)).map(|tool| format!("no test asks for {tool}"))
+                words.get(1).filter(|tool| !is_tested(tool)).map(|tool| format!("no test script runs {tool}"))
             }
             _ => None,
         };
@@ -255,30 +262,30 @@ impl CommandChecker {
         let has_target = |name: &str| {
             self.manifest.contains(&format!("name = \"{name}\"")) || Path::new(&format!("examples/{name}.rs")).exists()
         };
-        let mut named = ["--test", "--bench", "--example"].into_iter().filter_map(after);
+        let mut targets = ["--test", "--bench", "--example"].into_iter().filter_map(after);
         let filter = after("--test").and_then(after).filter(|word| !word.starts_with('-'));
         let is_read = |variable: &&str| {
             let name = variable.split('=').next().unwrap_or_default();
             name.starts_with("CARGO_") || self.sources.iter().any(|(_, text)| text.contains(&format!("\"{name}\"")))
         };
         let runs_mqcontainer = || words.get(1) == Some(&"run") && after("--").is_some();
-        named
+        targets
             .find(|name| !has_target(name))
             .or_else(|| filter.filter(|filter| !self.has_test(after("--test").unwrap_or_default(), filter)))
             .or_else(|| variables.iter().find(|variable| !is_read(variable)).copied())
-            .map(|name| format!("no {name}"))
+            .map(|name| format!("unknown target, test or variable {name}"))
             .or_else(|| {
                 runs_mqcontainer().then(|| mqcontainer_error(words.split(|word| *word == "--").next_back()?)).flatten()
             })
     }
 }
 
-/// The same of what follows `mqcontainer`.
+/// Returns the reason why `mqcontainer` would reject the subcommand or the long flags in `arguments`, if any.
 fn mqcontainer_error(arguments: &[&str]) -> Option<String> {
-    let named: Vec<&str> = arguments.iter().copied().take_while(|word| !word.starts_with('-')).collect();
-    let Some(help) = help(&named) else { return Some("no such command".to_owned()) };
+    let subcommands: Vec<&str> = arguments.iter().copied().take_while(|word| !word.starts_with('-')).collect();
+    let Some(help) = help(&subcommands) else { return Some("no such command".to_owned()) };
     let mut flags = arguments.iter().filter(|word| word.starts_with("--"));
-    flags.find(|flag| !help.contains(**flag)).map(|flag| format!("no {flag}"))
+    flags.find(|flag| !help.contains(**flag)).map(|flag| format!("unknown flag {flag}"))
 }
 
 #[test]

@@ -1,10 +1,6 @@
-//! What the compiler and clippy cannot check: who may know whom, and that files and functions stay readable.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "tests stand outside of the program"
-)]
+//! Source rules that the compiler and clippy cannot check, such as the dependencies between layers and the size limits
+//! of files and functions.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::expect_used, reason = "tests read real files")]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,41 +8,42 @@ use std::path::{Path, PathBuf};
 
 use mqcontainer::config::keys::Section;
 
-/// Lines of a file before its tests.
+/// Maximum number of lines in a file, not counting its test module.
 const FILE_LINES_MAX: usize = 600;
 
-/// Lines of a function, from its name to its last brace.
+/// Maximum number of lines in a function, from its signature to its closing brace.
 const FUNCTION_LINES_MAX: usize = 80;
 
-/// Words that promise code instead of being it. Split, so that this file has none of them.
-const UNFINISHED: [&str; 6] =
+/// Markers of unfinished code. Some are split with `concat!`, so that a search for them does not match this file.
+const UNFINISHED_MARKERS: [&str; 6] =
     [concat!("to", "do!"), concat!("unimple", "mented!"), concat!("FIX", "ME"), concat!("TO", "DO"), "XXX", "dbg!("];
 
-/// Names under which anything could stand.
-const SHAPELESS: [&str; 8] = ["common", "util", "utils", "manager", "impl", "helper", "helpers", "misc"];
+/// File and directory names that are too vague to describe their contents.
+const VAGUE_NAMES: [&str; 8] = ["common", "util", "utils", "manager", "impl", "helper", "helpers", "misc"];
 
-/// Packages that the product's design requires. They must not be replaced by code of our own.
+/// Packages that the product's design requires. They must not be replaced by custom implementations.
 const REQUIRED_PACKAGES: [&str; 7] =
     ["tokio", "tokio-util", "toml", "serde", "crossbeam-channel", "metrics", "metrics-exporter-prometheus"];
 
 pub(crate) struct Source {
-    /// Relative to the package.
+    /// The path relative to the package root.
     pub(crate) path: PathBuf,
-    /// All of it.
+    /// The complete contents of the file.
     text: String,
-    /// Lines before the tests of the file.
+    /// The contents up to the file's test module.
     pub(crate) code: String,
 }
 
 impl Source {
-    /// The folder of `src` it belongs to; a file of `src` itself is its own.
-    fn folder(&self) -> &str {
-        let below = self.path.strip_prefix("src").unwrap_or(&self.path);
-        let first = below.components().next().and_then(|part| part.as_os_str().to_str()).unwrap_or_default();
+    /// Returns the top-level module that the file belongs to: its directory in `src`, or its own name if it is directly
+    /// in `src`.
+    fn top_module(&self) -> &str {
+        let relative = self.path.strip_prefix("src").unwrap_or(&self.path);
+        let first = relative.components().next().and_then(|part| part.as_os_str().to_str()).unwrap_or_default();
         first.trim_end_matches(".rs")
     }
 
-    /// Whole files of tests: folders and files named so, and `testing.rs`, which only tests declare.
+    /// Returns whether the whole file is test code, which is the case within a module named `tests` or `testing`.
     pub(crate) fn is_test(&self) -> bool {
         self.path.components().any(|part| {
             part.as_os_str()
@@ -56,42 +53,43 @@ impl Source {
     }
 }
 
-pub(crate) fn sources(folder: &str) -> Vec<Source> {
+pub(crate) fn sources(dir: &str) -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut waiting = vec![root.join(folder)];
+    let mut pending = vec![root.join(dir)];
     let mut sources = Vec::new();
-    while let Some(path) = waiting.pop() {
+    while let Some(path) = pending.pop() {
         if path.is_dir() {
-            waiting.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+            pending.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).unwrap();
             let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_owned();
             sources.push(Source { path: path.strip_prefix(root).unwrap().to_owned(), text, code });
         }
     }
-    assert!(!sources.is_empty(), "no source in {folder}");
-    sources.sort_by(|one, other| one.path.cmp(&other.path));
+    assert!(!sources.is_empty(), "no source files in {dir}");
+    sources.sort_by(|a, b| a.path.cmp(&b.path));
     sources
 }
 
-/// The folders of the table in ARCHITECTURE.md from the lowest to the highest: each may know those before it, no other.
-fn floors() -> Vec<String> {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("ARCHITECTURE.md")).unwrap();
-    let (_, table) = page.split_once("<!-- floors:").expect("the table begins with a marker");
-    let (table, _) = table.split_once("<!-- /floors -->").expect("the table ends with a marker");
+/// Returns the top-level modules in the layer table of ARCHITECTURE.md, from the lowest to the highest. Each may depend
+/// only on those before it.
+fn modules_in_layer_order() -> Vec<String> {
+    let document = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("ARCHITECTURE.md")).unwrap();
+    let (_, table) = document.split_once("<!-- layers:").expect("the layer table has no start marker");
+    let (table, _) = table.split_once("<!-- /layers -->").expect("the layer table has no end marker");
     let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "));
-    let mut floors: Vec<&str> = rows.filter(|(number, _)| number.parse::<u8>().is_ok()).map(|(_, row)| row).collect();
-    floors.reverse();
-    floors.iter().flat_map(|row| row.split(", ").map(str::to_owned)).collect()
+    let mut layers: Vec<&str> = rows.filter(|(number, _)| number.parse::<u8>().is_ok()).map(|(_, row)| row).collect();
+    layers.reverse();
+    layers.iter().flat_map(|row| row.split(", ").map(str::to_owned)).collect()
 }
 
-/// The folders that a text names by `crate::...`, also in a list of braces.
-fn known_to(code: &str) -> BTreeSet<&str> {
-    let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
-    let mut known = BTreeSet::new();
+/// Returns the top-level modules that `code` refers to through `crate::`, including those in brace lists.
+fn referenced_modules(code: &str) -> BTreeSet<&str> {
+    let is_name_char = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let mut modules = BTreeSet::new();
     for after in code.split("crate::").skip(1) {
         let Some(list) = after.strip_prefix('{') else {
-            known.extend(after.split(|character| !is_name(character)).next());
+            modules.extend(after.split(|character| !is_name_char(character)).next());
             continue;
         };
         let mut depth = 0;
@@ -102,37 +100,42 @@ fn known_to(code: &str) -> BTreeSet<&str> {
             _ => false,
         });
         for item in list.take_while(|item| !item.contains(';')) {
-            known.extend(
-                item.trim_start().split(|character| !is_name(character)).next().filter(|name| !name.is_empty()),
+            modules.extend(
+                item.trim_start().split(|character| !is_name_char(character)).next().filter(|name| !name.is_empty()),
             );
         }
     }
-    known
+    modules
 }
 
 #[test]
-fn nobody_knows_a_floor_above() {
-    let order = floors();
-    let floor = |folder: &str| order.iter().position(|known| known == folder);
+fn no_module_depends_on_a_higher_layer() {
+    let order = modules_in_layer_order();
+    let rank = |module: &str| order.iter().position(|listed| listed == module);
     let sources = sources("src");
-    let folders: BTreeSet<&str> = sources.iter().map(Source::folder).filter(|folder| *folder != "lib").collect();
-    assert_eq!(folders, order.iter().map(String::as_str).collect(), "folders of src, and those of ARCHITECTURE.md");
-    let mut wrong = Vec::new();
-    for source in sources.iter().filter(|source| source.folder() != "lib" && !source.is_test()) {
-        let own = floor(source.folder());
-        for other in known_to(&source.code) {
-            if other != source.folder() && (floor(other).is_none() || floor(other) > own) {
-                wrong.push(format!("{} knows {other}", source.path.display()));
+    let modules: BTreeSet<&str> = sources.iter().map(Source::top_module).filter(|module| *module != "lib").collect();
+    assert_eq!(
+        modules,
+        order.iter().map(String::as_str).collect(),
+        "the modules of src differ from the layer table in ARCHITECTURE.md"
+    );
+    let mut violations = Vec::new();
+    for source in sources.iter().filter(|source| source.top_module() != "lib" && !source.is_test()) {
+        let own_rank = rank(source.top_module());
+        for other in referenced_modules(&source.code) {
+            if other != source.top_module() && (rank(other).is_none() || rank(other) > own_rank) {
+                violations.push(format!("{} must not depend on {other}", source.path.display()));
             }
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(violations.is_empty(), "{violations:#?}");
 }
 
 #[test]
-fn paths_are_found_in_lists_too() {
-    let check =
-        |code: &str, expected: &[&str]| assert_eq!(known_to(code), expected.iter().copied().collect(), "{code}");
+fn module_references_are_found_in_brace_lists() {
+    let check = |code: &str, expected: &[&str]| {
+        assert_eq!(referenced_modules(code), expected.iter().copied().collect(), "{code}")
+    };
     check("use crate::store::Read;", &["store"]);
     check("let x = crate::env::now(crate::config::X);", &["config", "env"]);
     check("use crate::{config, store::{Read, View}, env as e};\nuse other::x;", &["config", "env", "store"]);
@@ -140,32 +143,33 @@ fn paths_are_found_in_lists_too() {
 }
 
 #[test]
-fn files_and_functions_fit_a_reader() {
-    let mut wrong = Vec::new();
+fn files_and_functions_stay_within_size_limits() {
+    let mut violations = Vec::new();
     for source in sources("src") {
         let lines: Vec<&str> = source.code.lines().collect();
         if lines.len() > FILE_LINES_MAX {
-            wrong.push(format!("{} has {} lines", source.path.display(), lines.len()));
+            violations.push(format!("{} has {} lines", source.path.display(), lines.len()));
         }
         for (number, line) in lines.iter().enumerate() {
             let body = line.trim_start();
             let indent = &line[..line.len() - body.len()];
-            let words = body.split("fn ").next().unwrap_or_default();
-            let is_function = body.contains("fn ") && words.split(' ').all(is_before_fn) && !body.starts_with("//");
+            let qualifiers = body.split("fn ").next().unwrap_or_default();
+            let is_function =
+                body.contains("fn ") && qualifiers.split(' ').all(is_fn_qualifier) && !body.starts_with("//");
             if !is_function || body.ends_with(';') || body.ends_with('}') {
                 continue;
             }
-            let ends = |line: &&str| **line == format!("{indent}}}");
-            let length = lines[number..].iter().position(ends).map_or(0, |last| last + 1);
+            let is_closing_brace = |line: &&str| **line == format!("{indent}}}");
+            let length = lines[number..].iter().position(is_closing_brace).map_or(0, |last| last + 1);
             if length > FUNCTION_LINES_MAX {
-                wrong.push(format!("{}:{}: {length} lines: {body}", source.path.display(), number + 1));
+                violations.push(format!("{}:{}: {length} lines: {body}", source.path.display(), number + 1));
             }
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(violations.is_empty(), "{violations:#?}");
 }
 
-fn is_before_fn(word: &str) -> bool {
+fn is_fn_qualifier(word: &str) -> bool {
     matches!(word, "" | "pub" | "async" | "const")
         || word.starts_with("pub(")
         || matches!(word, "in")
@@ -173,27 +177,28 @@ fn is_before_fn(word: &str) -> bool {
 }
 
 #[test]
-fn nothing_is_unfinished_or_without_a_name() {
-    let mut wrong = Vec::new();
-    for source in ["src", "tests", "examples"].iter().flat_map(|folder| sources(folder)) {
+fn no_unfinished_code_or_vague_file_names() {
+    let mut violations = Vec::new();
+    for source in ["src", "tests", "examples"].iter().flat_map(|dir| sources(dir)) {
         for (number, line) in source.text.lines().enumerate() {
-            // Java's topic of that name, and the form of its character escapes.
+            // Ignore Java's schedule topic and the notation of its Unicode escapes, which both contain a marker.
             let line = line.replace("SCHEDULE_TOPIC_XXXX", "").replace("\\uXXXX", "");
-            let words = UNFINISHED.iter().filter(|word| line.contains(**word));
-            let found = words.map(|word| format!("{}:{}: {word}", source.path.display(), number + 1));
+            let markers = UNFINISHED_MARKERS.iter().filter(|word| line.contains(**word));
+            let found = markers.map(|word| format!("{}:{}: {word}", source.path.display(), number + 1));
             if source.path != Path::new("tests/repo/source_rules.rs") {
-                wrong.extend(found);
+                violations.extend(found);
             }
         }
-        let shapeless = source.path.iter().filter_map(|part| part.to_str()).map(|part| part.trim_end_matches(".rs"));
-        if shapeless.clone().any(|part| SHAPELESS.contains(&part)) {
-            wrong.push(format!("{}: name it after what it is", source.path.display()));
+        let path_parts = source.path.iter().filter_map(|part| part.to_str()).map(|part| part.trim_end_matches(".rs"));
+        if path_parts.clone().any(|part| VAGUE_NAMES.contains(&part)) {
+            violations.push(format!("{}: the name is too vague; name it after its contents", source.path.display()));
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(violations.is_empty(), "{violations:#?}");
 }
 
-/// Whether the code has a path that starts at this crate. Comments and local modules of that name do not count.
+/// Returns whether `code` has a path that starts at the crate `name`. Comments and local modules of that name do not
+/// count.
 fn uses_crate(code: &str, name: &str) -> bool {
     let continues_path = |character: char| character.is_ascii_alphanumeric() || matches!(character, '_' | ':');
     let mut lines = code.lines().map(|line| line.split("//").next().unwrap_or_default());
@@ -220,59 +225,64 @@ fn required_packages_are_dependencies_and_used() {
     }
 }
 
-/// The fields into which `config` reads a key: the one beside it, and those that are made of the variable it is read into.
-fn fields_of<'a>(checked: &'a str, key: &str) -> Vec<&'a str> {
-    let is_name = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit() || character == '_';
+/// Returns the fields into which the code in `parser` reads `key`: the field that is assigned next to the key and, if
+/// the key is read into a variable, the fields that are computed from that variable.
+fn fields_for_key<'a>(parser: &'a str, key: &str) -> Vec<&'a str> {
+    let is_name_char =
+        |character: char| character.is_ascii_lowercase() || character.is_ascii_digit() || character == '_';
     let name_before = |text: &'a str, end: usize| {
-        let start = text[..end].rfind(|character| !is_name(character)).map_or(0, |at| at + 1);
+        let start = text[..end].rfind(|character| !is_name_char(character)).map_or(0, |at| at + 1);
         Some(&text[start..end]).filter(|name| !name.is_empty())
     };
-    let Some((before, _)) = checked.split_once(&format!("\"{key}\")")) else { return Vec::new() };
+    let Some((before, _)) = parser.split_once(&format!("\"{key}\")")) else { return Vec::new() };
     let Some(field) = before.rmatch_indices(": ").find_map(|(end, _)| name_before(before, end)) else {
         return Vec::new();
     };
-    let is_variable = checked.contains(&format!("let {field}"));
-    let made_of_it = checked.lines().filter(|line| is_variable && line.contains(field));
-    let others = made_of_it.filter_map(|line| name_before(line, line.find(": ")?));
-    std::iter::once(field).chain(others).collect()
+    let is_variable = parser.contains(&format!("let {field}"));
+    let lines_using_variable = parser.lines().filter(|line| is_variable && line.contains(field));
+    let derived_fields = lines_using_variable.filter_map(|line| name_before(line, line.find(": ")?));
+    std::iter::once(field).chain(derived_fields).collect()
 }
 
 #[test]
-fn every_key_has_a_reader_or_says_why_not() {
-    let all = sources("src");
+fn every_config_key_is_read_or_marked_idle() {
+    let all_sources = sources("src");
     let (config, others): (Vec<&Source>, Vec<&Source>) =
-        all.iter().filter(|source| !source.is_test()).partition(|source| source.folder() == "config");
-    let (checked, rest): (Vec<&Source>, Vec<&Source>) =
+        all_sources.iter().filter(|source| !source.is_test()).partition(|source| source.top_module() == "config");
+    let (parsers, other_config): (Vec<&Source>, Vec<&Source>) =
         config.into_iter().partition(|source| source.path.starts_with("src/config/checked"));
-    // Tables of the process share names of keys with brokers: each has its own part of one file.
-    let is_of_process = |source: &&&Source| source.path.ends_with("container.rs");
-    let process: String = checked.iter().filter(is_of_process).map(|source| source.code.as_str()).collect();
-    let broker: String =
-        checked.iter().filter(|source| !is_of_process(source)).map(|source| source.code.as_str()).collect();
-    let reader_of = |section: Section| match section {
-        Section::Broker => broker.as_str(),
+    // The process-wide tables have some of the same key names as brokers, so each table is searched separately: in the
+    // `impl` block of its type in `container.rs`.
+    let is_process_parser = |source: &&&Source| source.path.ends_with("container.rs");
+    let process_parser: String = parsers.iter().filter(is_process_parser).map(|source| source.code.as_str()).collect();
+    let broker_parser: String =
+        parsers.iter().filter(|source| !is_process_parser(source)).map(|source| source.code.as_str()).collect();
+    let parser_for = |section: Section| match section {
+        Section::Broker => broker_parser.as_str(),
         _ => {
-            let (_, reader) =
-                process.split_once(&format!("\nimpl {section:?} {{")).expect("each table has a type of its name");
-            reader.split("\n}\n").next().unwrap_or_default()
+            let (_, parser) = process_parser
+                .split_once(&format!("\nimpl {section:?} {{"))
+                .expect("each table needs a type of the same name");
+            parser.split("\n}\n").next().unwrap_or_default()
         }
     };
-    let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let is_name_char = |character: char| character.is_ascii_alphanumeric() || character == '_';
     let accesses = others.iter().flat_map(|source| source.code.split('.').skip(1)).filter_map(|after| {
-        let (name, rest) = after.split_at(after.find(|character| !is_name(character)).unwrap_or(after.len()));
+        let (name, rest) = after.split_at(after.find(|character| !is_name_char(character)).unwrap_or(after.len()));
         (!rest.starts_with('(')).then_some(name)
     });
     let accesses: BTreeSet<&str> = accesses.collect();
-    // Read while the configuration is read or changed.
-    let is_used_there = |key: &str| {
-        let mut rest = rest.iter().filter(|source| !source.path.starts_with("src/config/keys"));
-        rest.any(|source| source.code.contains(&format!("\"{key}\"")))
+    // A key also counts as used if the code that loads or updates the configuration refers to it by name.
+    let is_used_by_config = |key: &str| {
+        let mut candidates = other_config.iter().filter(|source| !source.path.starts_with("src/config/keys"));
+        candidates.any(|source| source.code.contains(&format!("\"{key}\"")))
     };
     let keys = Section::ALL.into_iter().flat_map(|section| section.keys().map(move |key| (section, key)));
     let unread = keys.filter(|(section, key)| {
-        let is_accessed = || fields_of(reader_of(*section), key.name).iter().any(|field| accesses.contains(field));
-        key.idle.is_none() && !is_accessed() && !is_used_there(key.name)
+        let is_accessed =
+            || fields_for_key(parser_for(*section), key.name).iter().any(|field| accesses.contains(field));
+        key.idle.is_none() && !is_accessed() && !is_used_by_config(key.name)
     });
     let unread: Vec<String> = unread.map(|(section, key)| format!("{} of {}", key.name, section.title())).collect();
-    assert!(unread.is_empty(), "nobody reads {unread:?}: give it an effect, or make it idle and say why");
+    assert!(unread.is_empty(), "no code reads {unread:?}: implement each key, or mark it as idle with a reason");
 }

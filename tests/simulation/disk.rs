@@ -1,14 +1,14 @@
-//! A disk in memory that does what real ones do at the worst moment.
+//! In-memory disk that simulates the worst-case behavior of real disks.
 //!
 //! ```text
-//!  write --> current (what this process reads)         sync --> durable (what survives)
-//!            crash(Power): each unsynced sector and name survives or not, by chance
-//!            crash(Process): everything survives, locks do not
-//!            end_within: who works on it ends between two changes
+//!  write --> current (what this process reads)         fsync --> durable (what survives a power loss)
+//!            crash(Power): each sector and file name that was not fsynced survives or is lost at random
+//!            crash(Process): all data survives, but locks are released
+//!            crash_after_changes: the work in progress is interrupted between two changes to the disk
 //! ```
 //!
-//! Sectors of 512 bytes are atomic. A failed sync leaves the sectors it covered to chance for ever, as Linux does, and the next
-//! sync of the file succeeds without them. All chance comes from one seed.
+//! Writes of 512-byte sectors are atomic. As on Linux, a failed fsync marks its sectors as clean without making them
+//! durable, so the next fsync of the file succeeds without writing them. All randomness comes from one seed.
 //!
 //! After any crash the page cache is cold: a cache-only read of a page fails until a blocking read has loaded it.
 
@@ -24,7 +24,7 @@ use mqcontainer::protocol::record::RecordHeader;
 const SECTOR: usize = 512;
 const PAGE: usize = 4_096;
 
-/// Numbers from a seed (splitmix64).
+/// Seeded pseudo-random number generator (SplitMix64).
 #[derive(Clone, Debug)]
 pub struct SimRng(u64);
 
@@ -41,27 +41,27 @@ impl SimRng {
         z ^ (z >> 31)
     }
 
-    /// A number below `limit`.
+    /// Returns a random number below `limit`.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.next() % limit.max(1)
     }
 
-    /// True in `percent` of all cases.
+    /// Returns true with a probability of `percent` percent.
     pub fn percent(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 }
 
-/// What ends a life of the process.
+/// The kind of crash that ends the simulated process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// kill -9: the page cache stays.
+    /// The process is killed, as by `kill -9`. Data that was written but not fsynced survives.
     Process,
-    /// The machine loses what was not synced.
+    /// The machine loses power. Data that was not fsynced may be lost.
     Power,
 }
 
-/// Files with their content, which is copied when somebody writes to it.
+/// File paths with their contents. The contents are shared with the disk and copied on write.
 pub type FileSnapshot = Vec<(PathBuf, Arc<Vec<u8>>)>;
 
 #[derive(Clone)]
@@ -71,39 +71,39 @@ pub struct SimDisk {
 
 struct State {
     rng: SimRng,
-    /// Counts lives: handles of an earlier life do nothing.
+    /// The number of crashes so far. File handles that were opened before the latest crash no longer work.
     incarnation: u64,
-    /// The boot id: another one after each loss of power, and on each machine.
+    /// The boot id, which differs between machines and changes after each power loss.
     boot: (u64, u64),
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
-    /// Those that may have something to sync.
+    /// The inodes that may have changes that are not yet fsynced.
     unsynced: BTreeSet<u64>,
     names: BTreeMap<PathBuf, u64>,
     durable_names: BTreeMap<PathBuf, u64>,
-    /// Whether those may differ.
+    /// Whether `names` and `durable_names` may differ.
     names_changed: bool,
     dirs: BTreeSet<PathBuf>,
     locks: BTreeSet<PathBuf>,
     now_millis: i64,
     capacity_sectors: usize,
     used_sectors: usize,
-    /// The size of a disk that reports its real usage.
+    /// The size of the disk, if it has a fixed size. Such a disk reports its real usage.
     size_sectors: Option<usize>,
-    /// How many files and directories it can hold. Without a limit it reports no inode count.
+    /// The maximum number of files and directories. Without a limit, the disk reports no inode count.
     inodes_max: Option<usize>,
-    /// Used space that is reported, 0 to 1; the real one when none.
+    /// Overrides the fraction of the space (0 to 1) that the disk reports as used.
     used_ratio: Option<f64>,
-    /// A folder on a disk of its own, and the share of that which is used.
+    /// A directory that is mounted from a separate disk, and the used fraction of that disk.
     separate_mount: Option<(PathBuf, f64)>,
     syncs_to_fail: usize,
     writes_to_fail: usize,
     syncs: u64,
     volume_syncs: u64,
     volume_syncs_to_fail: usize,
-    /// Writes and syncs that have failed.
+    /// The number of writes and fsyncs that have failed.
     error_count: u64,
-    /// Changes left to whoever ends in the midst of his work.
+    /// The number of changes that still succeed before `crash_after_changes` interrupts its work.
     changes_left: Option<u64>,
 }
 
@@ -113,10 +113,10 @@ struct Inode {
     durable: Arc<Vec<u8>>,
     /// Sectors whose current content is not durable.
     dirty: BTreeSet<usize>,
-    /// Sectors that hold data, for counting space.
+    /// Sectors that hold data and therefore count as used space.
     used: BTreeSet<usize>,
     modified_millis: i64,
-    /// Bytes were lost while the whole volume was synced; the file's own next sync tells so, as Linux does.
+    /// Whether data was lost during a sync of the whole volume. As on Linux, the file's next fsync reports the error.
     has_writeback_error: bool,
     /// Pages that are not in the page cache.
     uncached_pages: BTreeSet<usize>,
@@ -162,7 +162,7 @@ impl SimDisk {
         self.state.lock().unwrap()
     }
 
-    /// Ends the life of every handle and lock.
+    /// Simulates a crash, which invalidates all file handles and releases all locks.
     pub fn crash(&self, crash: Crash) {
         let mut state = self.lock_state();
         state.incarnation += 1;
@@ -182,40 +182,41 @@ impl SimDisk {
         }
     }
 
-    /// Work that ends after so many changes to the disk, as its process or its machine does then.
+    /// Runs `work` and fails every change to the disk after the first `changes`, as if the process or machine had
+    /// crashed at that point.
     pub fn crash_after_changes(&self, changes: u64, work: impl FnOnce(&SimDisk)) {
         self.lock_state().changes_left = Some(changes);
         work(self);
         self.lock_state().changes_left = None;
     }
 
-    /// The next syncs fail.
+    /// Makes the next `count` fsyncs fail.
     pub fn fail_syncs(&self, count: usize) {
         self.lock_state().syncs_to_fail = count;
     }
 
-    /// The next syncs of the whole file system fail.
+    /// Makes the next `count` syncs of the whole file system fail.
     pub fn fail_volume_syncs(&self, count: usize) {
         self.lock_state().volume_syncs_to_fail = count;
     }
 
-    /// Syncs of the whole file system so far.
+    /// Returns the number of syncs of the whole file system so far.
     pub fn volume_syncs(&self) -> u64 {
         self.lock_state().volume_syncs
     }
 
-    /// What a file would hold after a loss of power that takes everything it can.
+    /// Returns the content that a file would have after a worst-case power loss.
     pub fn durable_content(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.lock_state();
         state.durable_names.get(path).map(|inode| state.inodes[inode].durable.to_vec())
     }
 
-    /// The next writes fail with an I/O error, after some of their bytes.
+    /// Makes the next `count` writes fail with an I/O error after writing some of their bytes.
     pub fn fail_writes(&self, count: usize) {
         self.lock_state().writes_to_fail = count;
     }
 
-    /// Space for so many more bytes.
+    /// Leaves free space for only `more_bytes` more bytes. `None` removes the limit.
     pub fn limit_space(&self, more_bytes: Option<usize>) {
         let mut state = self.lock_state();
         let used = state.used_sectors;
@@ -227,7 +228,7 @@ impl SimDisk {
         self.lock_state().size_sectors = Some(bytes / SECTOR);
     }
 
-    /// The bytes that all files occupy.
+    /// Returns the number of bytes that all files occupy.
     pub fn used_bytes(&self) -> usize {
         self.lock_state().linked_sectors() * SECTOR
     }
@@ -238,17 +239,17 @@ impl SimDisk {
         state.inodes_max = more.map(|more| state.used_inodes() + more);
     }
 
-    /// Reports this share as used.
+    /// Sets the fraction of the space that the disk reports as used.
     pub fn set_used_ratio(&self, ratio: Option<f64>) {
         self.lock_state().used_ratio = ratio;
     }
 
-    /// Puts a folder on a disk of its own, of which this share is used.
+    /// Mounts `dir` from a separate disk, of which the fraction `used` is in use.
     pub fn mount_separately(&self, dir: &Path, used: f64) {
         self.lock_state().separate_mount = Some((dir.to_owned(), used));
     }
 
-    /// When a file was changed.
+    /// Sets the modification time of a file.
     pub fn set_modified(&self, path: &Path, millis: i64) {
         let mut state = self.lock_state();
         let inode = state.names.get(path).copied();
@@ -258,22 +259,23 @@ impl SimDisk {
             .for_each(|inode| inode.modified_millis = millis);
     }
 
-    /// The time that changed files get.
+    /// Sets the clock that supplies the modification time of later writes.
     pub fn set_now(&self, millis: i64) {
         self.lock_state().now_millis = millis;
     }
 
-    /// Writes and syncs that have failed so far.
+    /// Returns the number of writes and fsyncs that have failed so far.
     pub fn error_count(&self) -> u64 {
         self.lock_state().error_count
     }
 
-    /// Syncs so far.
+    /// Returns the number of fsyncs so far.
     pub fn syncs(&self) -> u64 {
         self.lock_state().syncs
     }
 
-    /// The records of the log in a folder: file, where that begins, and where in it each is.
+    /// Lists the records of the commit log in the directory `log`. Each item has the file, the file's base offset and
+    /// the record's byte range within the file.
     pub fn records(&self, log: &Path) -> Vec<(PathBuf, usize, Range<usize>)> {
         let mut records = Vec::new();
         for file in self.paths().into_iter().filter(|path| path.starts_with(log)) {
@@ -288,7 +290,7 @@ impl SimDisk {
         records
     }
 
-    /// Flips one bit, durably.
+    /// Flips one bit in both the current and the durable content of a file.
     pub fn flip_bit(&self, path: &Path, offset: usize, bit: u8) {
         let mut state = self.lock_state();
         let inode = state.names[path];
@@ -299,27 +301,28 @@ impl SimDisk {
         }
     }
 
-    /// Somebody deletes a file, durably.
+    /// Deletes a file so that a power loss cannot bring it back.
     pub fn delete_durably(&self, path: &Path) {
         let mut state = self.lock_state();
         state.names.remove(path);
         state.durable_names.remove(path);
     }
 
-    /// The content of a file as this process sees it.
+    /// Returns the content of a file as the running process sees it.
     pub fn content(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.lock_state();
         state.names.get(path).map(|inode| state.inodes[inode].current.to_vec())
     }
 
-    /// The files below a folder as they are now.
+    /// Returns the current contents of all files under `dir`.
     pub fn snapshot(&self, dir: &Path) -> FileSnapshot {
         let state = self.lock_state();
         let content = |inode: &u64| Arc::clone(&state.inodes[inode].current);
         entries_under(&state.names, dir).map(|(name, inode)| (name.clone(), content(inode))).collect()
     }
 
-    /// Another disk is mounted there, with these files; nobody has any open.
+    /// Replaces everything under `dir` with `files`, as if another disk were mounted there. No file under `dir` may be
+    /// open.
     pub fn mount(&self, dir: &Path, files: FileSnapshot) {
         let mut state = self.lock_state();
         state.names.retain(|name, _| !name.starts_with(dir));
@@ -335,18 +338,19 @@ impl SimDisk {
         }
     }
 
-    /// All files, sorted.
+    /// Returns the paths of all files, sorted.
     pub fn paths(&self) -> Vec<PathBuf> {
         self.lock_state().names.keys().cloned().collect()
     }
 }
 
-/// What lies in a folder and in those in it: a row, because names are sorted by their parts.
+/// Iterates over the files in `dir` and its subdirectories. They are adjacent in the map because paths sort by
+/// component.
 fn entries_under<'a>(names: &'a BTreeMap<PathBuf, u64>, dir: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a u64)> {
     names.range::<Path, _>((Bound::Included(dir), Bound::Unbounded)).take_while(move |(name, _)| name.starts_with(dir))
 }
 
-/// The same as `resize`, which without optimization takes a while for each byte.
+/// Extends `bytes` with zeros. Avoids `resize` where possible, because it is slow in unoptimized builds.
 fn extend_zeroed(bytes: &mut Vec<u8>, len: usize) {
     match bytes.is_empty() {
         true => *bytes = vec![0; len],
@@ -356,7 +360,7 @@ fn extend_zeroed(bytes: &mut Vec<u8>, len: usize) {
 
 impl State {
     fn lose_unsynced(&mut self) {
-        // Some crashes lose everything unsynced, some little: both shapes must be survived.
+        // Some crashes lose all data that was not fsynced and others lose little. The store must survive both.
         let survive_percent = [0, 20, 50, 90][usize::try_from(self.rng.below(4)).unwrap()];
         let paths: BTreeSet<PathBuf> = self.names.keys().chain(self.durable_names.keys()).cloned().collect();
         let mut survivors = BTreeMap::new();
@@ -371,7 +375,7 @@ impl State {
         self.durable_names = survivors;
         self.names_changed = false;
         for inode in self.inodes.values_mut() {
-            // The length of a file that was never synced may be anything between what it was and is.
+            // If a change of length was not fsynced, the file may have either the old or the new length.
             if inode.current.len() != inode.durable.len() {
                 let grown = inode.dirty.is_empty() || self.rng.percent(50);
                 let len = if grown { inode.current.len() } else { inode.durable.len() };
@@ -385,12 +389,12 @@ impl State {
             }
             inode.current = Arc::clone(&inode.durable);
         }
-        // Nobody has a file open any more.
+        // The crash closed all files, so inodes without a name are freed.
         let named: BTreeSet<u64> = self.names.values().copied().collect();
         self.inodes.retain(|inode, _| named.contains(inode));
     }
 
-    /// Who has ended changes nothing any more.
+    /// Counts a change to the disk, and fails once the limit set by `crash_after_changes` is reached.
     fn count_change(&mut self) -> io::Result<()> {
         match &mut self.changes_left {
             Some(0) => return Err(io::ErrorKind::BrokenPipe.into()),
@@ -527,7 +531,7 @@ impl Disk for SimDisk {
         let mut state = self.lock_state();
         state.count_change()?;
         state.check_inodes(1)?;
-        // Whole and durable before it has the name, as on a real disk.
+        // As on a real disk, the new file is complete and durable before it gets its name.
         let inode = state.create_unnamed();
         state.write(inode, 0, content)?;
         state.sync(inode)?;
@@ -545,7 +549,7 @@ impl Disk for SimDisk {
         state.count_change()?;
         let Some(inode) = state.names.remove(path) else { return Ok(()) };
         state.names_changed = true;
-        // Its space comes back. The inode stays, as a loss of power may bring its name back.
+        // The file's space is freed. The inode is kept, because a power loss may restore its name.
         let freed = state.inodes.get(&inode).map_or(0, |inode| inode.used.len());
         state.capacity_sectors = state.capacity_sectors.saturating_add(freed);
         Ok(())
@@ -586,7 +590,8 @@ impl Disk for SimDisk {
         Ok(entries)
     }
 
-    /// One step of the file system: it survives a loss of power as a whole, or the folder above was not synced and nothing was said yet.
+    /// Renames atomically and durably. A real rename could be undone by a power loss only before the parent directory
+    /// is fsynced, when the caller has not yet been told of success.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.lock_state();
         let separate_mount = state.separate_mount.as_ref().map(|(mount_point, _)| mount_point);
@@ -618,7 +623,7 @@ impl Disk for SimDisk {
         state.count_change()?;
         let State { names, dirs, durable_names, .. } = &mut *state;
         let is_child = |name: &Path| name.parent() == Some(path);
-        // With a folder that is gone go all names in it.
+        // When the removal of a subdirectory becomes durable, so does the removal of all files in it.
         let is_gone =
             |name: &Path| name.ancestors().any(|dir| dir.parent() == Some(path) && dir != name && !dirs.contains(dir));
         let known = entries_under(durable_names, path).map(|(name, _)| name);
@@ -714,7 +719,7 @@ impl Volume for SimVolume {
             state.volume_syncs_to_fail -= 1;
             return Err(io::Error::from_raw_os_error(5));
         }
-        // A sync that is to fail may be that of a file with nothing to sync.
+        // An injected fsync failure may also hit a file that has no pending changes.
         let inodes: Vec<u64> = match state.syncs_to_fail {
             0 => state.unsynced.iter().copied().collect(),
             _ => state.inodes.keys().copied().collect(),
@@ -742,7 +747,7 @@ struct SimFile {
 }
 
 impl SimFile {
-    /// The disk, for handles of this life.
+    /// Locks the disk state. Fails if a crash has occurred since this handle was opened.
     fn state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.state.lock().unwrap();
         if state.incarnation == self.incarnation { Ok(state) } else { Err(io::ErrorKind::BrokenPipe.into()) }

@@ -1,8 +1,8 @@
 //! Code that several test targets share: a container on free ports in a temporary directory, a small client built on
-//! mqcontainer's own remoting layer, and child processes. The examples have a smaller counterpart in `examples/support`,
-//! so that they can be copied out of this repository.
+//! mqcontainer's own remoting layer, and child processes. The examples have a smaller counterpart in
+//! `examples/support`, so that they can be copied out of this repository.
 #![allow(dead_code, reason = "no target needs all of it")]
-#![allow(clippy::disallowed_methods, reason = "tests stand outside of the program")]
+#![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 
 pub mod ports;
 pub mod process;
@@ -41,20 +41,21 @@ use tokio::net::TcpStream;
 
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Longest wait for anything that must happen; never a measure of speed.
+/// Upper bound on any wait for something that must happen. It detects hangs and does not measure speed.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A port `p` of which p - 2 to p + 1 are free: one broker, or one container.
+/// Reserves the ports `p - 2` to `p + 1`, which is enough for one broker or one container, and returns `p`.
 pub fn free_port() -> u16 {
     ports::claim(&[-2, -1, 0, 1])
 }
 
-/// One broker of a configuration.
+/// Returns the `[[broker]]` table of one broker.
 pub fn broker_table(name: &str, port: u16) -> String {
     format!("[[broker]]\nbrokerName = \"{name}\"\nlistenPort = {port}\n")
 }
 
-/// Members of one DLedger group with these ports for clients, in the order of their numbers; each speaks to the others one port above.
+/// Returns the `[[broker]]` tables of a DLedger group, in the order of the member ids. `ports` are the client ports,
+/// and each member's Raft port is its client port plus one.
 pub fn member_tables(name: &str, ports: &[u16], folder: &Path) -> Vec<String> {
     let peer = |(number, port): (usize, &u16)| format!("n{number}-127.0.0.1:{}", port + 1);
     let peers: Vec<String> = ports.iter().enumerate().map(peer).collect();
@@ -70,7 +71,7 @@ pub fn member_tables(name: &str, ports: &[u16], folder: &Path) -> Vec<String> {
     ports.iter().enumerate().map(table).collect()
 }
 
-/// The `.conf` of a broker as a Java container would have it.
+/// Returns a broker's `.conf` file in the format that the Java BrokerContainer uses.
 pub fn java_conf(name: &str, port: u16, store: &Path) -> String {
     format!(
         "# a broker of a Java container\nbrokerClusterName=DefaultCluster\nbrokerName={name}\nbrokerId=0\n\
@@ -80,7 +81,7 @@ pub fn java_conf(name: &str, port: u16, store: &Path) -> String {
     )
 }
 
-/// A running container.
+/// A container that runs inside the test process.
 pub struct Running {
     pub container: Container,
     pub folder: TempDir,
@@ -90,19 +91,20 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts a container with a NameServer, HTTP and the brokers of these tables, and waits until each has served or failed.
+    /// Starts a container with a NameServer, an HTTP endpoint and the brokers of the given TOML tables. Waits until
+    /// each broker is serving or has failed.
     pub async fn start(brokers: &str) -> Outcome<Running> {
         Running::start_in(tempfile::tempdir()?, brokers, |env| env).await
     }
 
-    /// The same in a given folder and with a changed environment.
+    /// Starts a container like `start`, but in the given directory and with an environment adjusted by `customize_env`.
     pub async fn start_in(folder: TempDir, brokers: &str, customize_env: impl FnOnce(Env) -> Env) -> Outcome<Running> {
         let running = Running::start_without_waiting(folder, brokers, customize_env).await?;
         running.container.settled().await;
         Ok(running)
     }
 
-    /// The same without waiting for the brokers.
+    /// Starts a container like `start_in`, but does not wait for the brokers.
     pub async fn start_without_waiting(
         dir: TempDir,
         brokers: &str,
@@ -113,7 +115,8 @@ impl Running {
         Running::from_text(dir, &text, (admin, namesrv), customize_env).await
     }
 
-    /// The same with another text, which has these ports of the container and its NameServer.
+    /// Starts a container from a complete configuration, without waiting for the brokers. `admin` and `namesrv` must be
+    /// the ports that `text` sets for the container and its NameServer.
     pub async fn from_text(
         dir: TempDir,
         text: &str,
@@ -129,24 +132,24 @@ impl Running {
         Ok(Running { container, folder: dir, admin, namesrv, env })
     }
 
-    /// A file in the container's folder.
+    /// Returns the path of a file in the container's directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    /// GET of one page: status and body.
+    /// Sends a GET request to the container's HTTP endpoint and returns the status and body.
     pub async fn page(&self, path: &str) -> Outcome<(u16, String)> {
-        get(self.container.http_address().ok_or("there is no [http]")?, path).await
+        get(self.container.http_address().ok_or("the configuration has no [http] table")?, path).await
     }
 
-    /// Stops in order; gives the folder back.
+    /// Shuts the container down gracefully and returns its directory.
     pub async fn stop(self) -> TempDir {
         self.container.stop().await;
         self.folder
     }
 }
 
-/// The configuration of a container that keeps everything in `folder`.
+/// Returns the configuration of a container that keeps all its data in the given directory.
 pub fn configuration(folder: &Path, admin: u16, namesrv: u16, brokers: &str) -> String {
     let folder = folder.display();
     format!(
@@ -158,15 +161,15 @@ pub fn configuration(folder: &Path, admin: u16, namesrv: u16, brokers: &str) -> 
     )
 }
 
-/// GET of one page: status and body.
+/// Sends an HTTP GET request and returns the status and body.
 pub async fn get(address: SocketAddr, path: &str) -> Outcome<(u16, String)> {
     let mut stream = TcpStream::connect(address).await?;
     let head = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
     stream.write_all(head.as_bytes()).await?;
     let mut answer = String::new();
     tokio::time::timeout(DEADLINE, stream.read_to_string(&mut answer)).await??;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("not HTTP")?;
-    let status = head.split(' ').nth(1).ok_or("no status")?.parse()?;
+    let (head, body) = answer.split_once("\r\n\r\n").ok_or("the response is not HTTP")?;
+    let status = head.split(' ').nth(1).ok_or("the HTTP response has no status")?.parse()?;
     Ok((status, body.to_owned()))
 }
 
@@ -175,7 +178,7 @@ pub struct Peer {
     client: Client,
 }
 
-/// A request that was answered with another code than 0.
+/// The error for a response whose code is not `SUCCESS`.
 #[derive(Debug, thiserror::Error)]
 #[error("code {code}: {remark}")]
 pub struct Refused {
@@ -189,12 +192,12 @@ impl Peer {
         Peer { client: Client::new(&"peer".into(), &transport, Arc::new(SystemClock::new()), &Tasks::new(), None) }
     }
 
-    /// The answer, whatever its code.
+    /// Sends a request and returns the response, whatever its code.
     pub async fn ask(&self, address: &str, command: Command) -> Outcome<Command> {
         Ok(self.client.call(address, command, DEADLINE).await?)
     }
 
-    /// The answer if its code is 0.
+    /// Sends a request and returns the response. Fails with `Refused` unless its code is `SUCCESS`.
     pub async fn call(&self, address: &str, command: Command) -> Outcome<Command> {
         let answer = self.ask(address, command).await?;
         if answer.code != response::SUCCESS {
@@ -203,18 +206,18 @@ impl Peer {
         Ok(answer)
     }
 
-    /// Closes the connection to a server; the next request makes a new one.
+    /// Closes the connection to a server. The next request opens a new one.
     pub fn disconnect(&self, address: &str) {
-        self.client.forget(address, "nobody waits for its answers any more");
+        self.client.forget(address, "the test no longer waits for responses on this connection");
     }
 
-    /// Sends one message to queue 0; returns its queue offset.
+    /// Sends one message to queue 0 and returns its queue offset.
     pub async fn send(&self, broker: &str, topic: &str, body: &str) -> Outcome<QueueOffset> {
         let answer = self.call(broker, send_command(topic, None, Bytes::copy_from_slice(body.as_bytes()))).await?;
         Ok(SendResponse::decode(&answer.ext)?.queue_offset)
     }
 
-    /// The bodies of up to 32 messages of queue 0.
+    /// Pulls up to 32 messages from queue 0 and returns their bodies.
     pub async fn pull(&self, broker: &str, topic: &str, from: QueueOffset) -> Outcome<Vec<String>> {
         let command = pull_command(topic, from);
         let answer = self.ask(broker, command).await?;
@@ -231,14 +234,16 @@ impl Peer {
         Ok(bodies)
     }
 
-    /// Where queue 0 begins (31) or ends (30).
+    /// Returns the min or max offset of queue 0, depending on whether `code` is `GET_MIN_OFFSET` (31) or
+    /// `GET_MAX_OFFSET` (30).
     pub async fn offset(&self, broker: &str, code: i32, topic: &str) -> Outcome<QueueOffset> {
         let mut command = Command { code, ..Command::default() };
         QueueRequest { topic, queue_id: QueueId(0) }.encode(&mut command.ext);
         Ok(OffsetResponse::decode(&self.call(broker, command).await?.ext)?.offset)
     }
 
-    /// Pulls until `wanted` messages are there; a message can be read a moment after it was sent.
+    /// Pulls from offset 0 until it has at least `wanted` messages. It has to retry because a message becomes readable
+    /// shortly after its send is acknowledged.
     pub async fn pull_all(&self, broker: &str, topic: &str, wanted: usize) -> Outcome<Vec<String>> {
         let mut bodies = Vec::new();
         let all = async {
@@ -255,7 +260,7 @@ impl Peer {
         Ok(bodies)
     }
 
-    /// What a NameServer says of a topic.
+    /// Queries a NameServer for the route of a topic.
     pub async fn route_data(&self, namesrv: &str, topic: &str) -> Outcome<TopicRouteData> {
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
         RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
@@ -263,13 +268,13 @@ impl Peer {
         Ok(json::from_java(&answer.body.to_bytes())?)
     }
 
-    /// How replication of a broker is doing (907, `mqadmin haStatus`).
+    /// Queries a broker's replication status with `GET_BROKER_HA_STATUS` (907), as `mqadmin haStatus` does.
     pub async fn ha_status(&self, broker: &str) -> Outcome<HaRuntimeInfo> {
         let command = Command { code: request::GET_BROKER_HA_STATUS, ..Command::default() };
         Ok(json::from_java(&self.call(broker, command).await?.body.to_bytes())?)
     }
 
-    /// The addresses of the masters that serve a topic, by broker name, as a client would find them.
+    /// Returns the broker name and address of each master in the route of a topic, sorted by name.
     pub async fn route(&self, namesrv: &str, topic: &str) -> Outcome<Vec<(String, String)>> {
         let route = self.route_data(namesrv, topic).await?;
         let mut masters: Vec<(String, String)> = route
@@ -281,7 +286,8 @@ impl Peer {
         Ok(masters)
     }
 
-    /// 902 with a file on the container's host; returns the answer, whatever its code.
+    /// Sends `ADD_BROKER` (902) with the path of a file on the container's host. Returns the response, whatever its
+    /// code.
     pub async fn add_broker(&self, admin: &str, conf: &Path) -> Outcome<Command> {
         let mut command = Command { code: request::ADD_BROKER, ..Command::default() };
         let conf = conf.display().to_string();
@@ -289,12 +295,13 @@ impl Peer {
         self.ask(admin, command).await
     }
 
-    /// 903; returns the answer, whatever its code.
+    /// Sends `REMOVE_BROKER` (903) for a master. Returns the response, whatever its code.
     pub async fn remove_broker(&self, admin: &str, name: &str) -> Outcome<Command> {
         self.remove_broker_id(admin, name, 0).await
     }
 
-    /// The same of another id than a master's; of a member of a DLedger group its number.
+    /// Sends `REMOVE_BROKER` (903) for the broker id `id`, which for a DLedger member is its member number. Returns the
+    /// response, whatever its code.
     pub async fn remove_broker_id(&self, admin: &str, name: &str, id: i64) -> Outcome<Command> {
         let mut command = Command { code: request::REMOVE_BROKER, ..Command::default() };
         let header =
@@ -304,7 +311,7 @@ impl Peer {
     }
 }
 
-/// 17: a topic for messages of this type, NORMAL for example.
+/// Builds an `UPDATE_AND_CREATE_TOPIC` (17) request for a topic with the message type `kind`, such as `NORMAL`.
 pub fn create_topic_command(topic: &str, kind: &str, queues: i32) -> Command {
     let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
     let attributes = format!("+message.type={kind}");
@@ -324,7 +331,7 @@ pub fn create_topic_command(topic: &str, kind: &str, queues: i32) -> Command {
     command
 }
 
-/// 310: a message for queue 0.
+/// Builds a `SEND_MESSAGE_V2` (310) request for queue 0.
 pub fn send_command(topic: &str, properties: Option<&str>, body: Bytes) -> Command {
     let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.into(), ..Command::default() };
     let born = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
@@ -348,7 +355,7 @@ pub fn send_command(topic: &str, properties: Option<&str>, body: Bytes) -> Comma
     command
 }
 
-/// 11: up to 32 messages of queue 0, or none at once.
+/// Builds a `PULL_MESSAGE` (11) request for up to 32 messages of queue 0, without long polling.
 pub fn pull_command(topic: &str, from: QueueOffset) -> Command {
     const SUBSCRIPTION: i32 = 4;
     let mut command = Command { code: request::PULL_MESSAGE, ..Command::default() };
@@ -380,10 +387,10 @@ pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnM
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "still not: {what}");
+    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until {what}");
 }
 
-/// Keys of a broker that refuses no send because the machine has stood still for a moment.
+/// Broker settings that disable fast failure, so that a brief stall of the machine does not cause sends to be refused.
 pub const NO_FAST_FAILURE: &str = "waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n";
 
 /// Reports that the calling test, or a part of it, cannot run on this machine. With `CI=true` the test fails instead.

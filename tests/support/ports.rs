@@ -1,6 +1,7 @@
-//! Ports that nobody else takes: examples, tests and benches of this package run side by side, in many processes.
+//! Reservation of free ports. The examples, tests and benches of this package run concurrently in many processes, and
+//! must not pick the same port.
 
-/// A port that is free together with those at these distances, for as long as this process runs.
+/// Reserves a free port, together with the ports at `offsets` from it, until this process exits.
 pub fn claim(offsets: &[i32]) -> u16 {
     // Each claimed port keeps a file open until the process ends, and one process runs hundreds of tests.
     mqcontainer::env::raise_file_limit();

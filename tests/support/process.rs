@@ -1,4 +1,4 @@
-//! A container in a process of its own, which can be killed.
+//! Runs a container as a child process, so that a test can kill it.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -7,28 +7,30 @@ use rustix::process::{Pid, Signal};
 
 use super::Outcome;
 
-/// A running process; its end ends it.
+/// A running child process, which is killed when this value is dropped.
 pub struct Process {
     child: Child,
 }
 
 impl Process {
-    /// Runs `command`, which runs a container, and waits until all its brokers serve.
+    /// Runs `command`, which must start a container, and waits for its startup banner. Fails unless all brokers are
+    /// serving.
     pub fn start(command: &mut Command) -> Outcome<Process> {
         let (process, output) = Process::begin(command)?;
         let last = output.lines().last().and_then(|last| last.split_once(" brokers serve after "));
         match last.and_then(|(serving, _)| serving.split_once(" of ")) {
             Some((serving, all)) if serving == all => Ok(process),
-            _ => Err(format!("not all brokers serve:\n{output}").into()),
+            _ => Err(format!("not all brokers are serving:\n{output}").into()),
         }
     }
 
-    /// The same without asking how many serve: a group may elect its leader a little later. Returns what the program said too.
+    /// Runs `command` and waits for the startup banner, without requiring that all brokers are serving, because a
+    /// DLedger group may elect its leader later. Also returns the output so far.
     pub fn begin(command: &mut Command) -> Outcome<(Process, String)> {
         Process::start_until_output(command, " brokers serve after ")
     }
 
-    /// Runs any program, and waits for a line with these words.
+    /// Runs any program and waits until it prints a line that contains `expected`. Also returns the output so far.
     pub fn start_until_output(command: &mut Command, expected: &str) -> Outcome<(Process, String)> {
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take();
@@ -40,41 +42,39 @@ impl Process {
                 return Ok((process, output));
             }
         }
-        Err(format!("the process ended before its brokers served:\n{output}").into())
+        Err(format!("the process exited before it was ready:\n{output}").into())
     }
 
-    /// SIGKILL: nothing is flushed, nothing is said.
+    /// Kills the process with SIGKILL, so that it can neither flush nor notify its peers.
     pub fn kill(mut self) -> Outcome<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// SIGTERM, and a clean end.
+    /// Sends SIGTERM and waits for the process to exit. Fails unless it exits successfully.
     pub fn stop(mut self) -> Outcome<()> {
         self.signal(Signal::TERM)?;
         let status = self.child.wait()?;
-        if status.success() { Ok(()) } else { Err(format!("not a clean stop: {status}").into()) }
+        if status.success() { Ok(()) } else { Err(format!("the process did not shut down cleanly: {status}").into()) }
     }
 
-    /// Its end, which somebody has asked for.
+    /// Waits for the process to exit. The caller must already have triggered the shutdown.
     pub fn wait_for_exit(mut self) -> Outcome<ExitStatus> {
         Ok(self.child.wait()?)
     }
 
-    /// Its name in /proc.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Sends it a signal.
     pub fn signal(&self, signal: Signal) -> Outcome<()> {
         Ok(rustix::process::kill_process(Pid::from_child(&self.child), signal)?)
     }
 }
 
 impl Drop for Process {
-    /// Whoever fails leaves no process behind.
+    /// Kills the process, so that a failed test does not leave it running.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

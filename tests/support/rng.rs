@@ -1,4 +1,4 @@
-//! Numbers from a seed (splitmix64).
+//! A seeded random number generator (SplitMix64).
 
 #[derive(Clone, Debug)]
 pub struct SeededRng(u64);
@@ -16,7 +16,7 @@ impl SeededRng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from `min` to below `max`.
+    /// Returns a number in `min..max`, or `min` if that range is empty.
     pub fn between(&mut self, min: i64, max: i64) -> i64 {
         min + i64::try_from(self.next() % u64::try_from((max - min).max(1)).unwrap()).unwrap()
     }
@@ -25,7 +25,7 @@ impl SeededRng {
         usize::try_from(self.next() % u64::try_from(limit.max(1)).unwrap()).unwrap()
     }
 
-    /// True in `permille` of all cases.
+    /// Returns true with a probability of `permille` / 1,000.
     pub fn permille(&mut self, permille: i64) -> bool {
         self.between(0, 1_000) < permille
     }

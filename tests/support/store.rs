@@ -1,4 +1,5 @@
-//! What measurements of the store alone share: its messages, and the options of a broker that is configured like any other.
+//! Shared code for measurements of the store without a broker: test messages, and store options derived from an
+//! ordinary broker configuration.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use mqcontainer::store::{NewMessage, Options};
 
 use super::{Outcome, broker_table, configuration};
 
-/// A message of 1 KiB for one of the queues.
+/// Builds a message with a 1 KiB body for the given queue.
 pub fn message(topic: &str, queue: i32, properties: Bytes) -> NewMessage {
     let host = ([127, 0, 0, 1], 10_911).into();
     NewMessage {
@@ -29,14 +30,14 @@ pub fn message(topic: &str, queue: i32, properties: Bytes) -> NewMessage {
     }
 }
 
-/// A broker that keeps everything in `root`, with these lines in its table.
+/// Returns the configuration of a broker that keeps its data in `root`, with the TOML `lines` added to its table.
 pub fn broker(root: &Path, lines: &str) -> Outcome<Broker> {
     let text = configuration(root, 10_811, 9_876, &(broker_table("measured", 10_911) + lines));
     let (config, _warnings) = Config::load(&root.join("container.toml"), text.as_bytes(), &container::outside())?;
-    Ok(config.brokers.into_iter().next().ok_or("there is no broker")?)
+    Ok(config.brokers.into_iter().next().ok_or("the configuration has no broker")?)
 }
 
-/// The options of its store.
+/// Returns the store options of the configuration that `broker` builds from the same arguments.
 pub fn options(root: &Path, lines: &str) -> Outcome<Options> {
     let broker = broker(root, lines)?;
     Ok(Options::new(broker.store, broker.delay_levels))

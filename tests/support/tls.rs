@@ -1,4 +1,4 @@
-//! A certificate in files for a Proxy, and a client that trusts only that one.
+//! A self-signed certificate for a Proxy under test, and a TLS client that trusts only that certificate.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use tokio_rustls::client::TlsStream;
 const NAME: &str = "proxy.test";
 
 pub struct TestCertificate {
-    /// The lines of `[proxy]` that name the files.
+    /// The lines for the `[proxy]` table that point to the certificate and key files.
     pub config_lines: String,
     connector: TlsConnector,
 }
 
 impl TestCertificate {
-    /// Writes `proxy.crt` and `proxy.key` into the folder.
+    /// Generates a certificate and writes `proxy.crt` and `proxy.key` into `dir`.
     pub fn new(dir: &Path) -> Result<TestCertificate, Box<dyn std::error::Error>> {
         let generated = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
         let (chain, key) = (dir.join("proxy.crt"), dir.join("proxy.key"));
@@ -28,13 +28,13 @@ impl TestCertificate {
         fs::write(&key, pem("PRIVATE KEY", &generated.signing_key.serialize_der()))?;
         let mut roots = RootCertStore::empty();
         roots.add(generated.cert.into())?;
-        #[expect(deprecated, reason = "ring, as the server has it")]
+        #[expect(deprecated, reason = "uses the ring crypto provider, as the server does")]
         let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         let config_lines = format!("tlsTestModeEnable = false\ntlsCertPath = {chain:?}\ntlsKeyPath = {key:?}\n");
         Ok(TestCertificate { config_lines, connector: Arc::new(config).into() })
     }
 
-    /// Fails unless the server shows this certificate.
+    /// Performs the TLS handshake, which fails unless the server presents this certificate.
     pub async fn handshake(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         self.connector.connect(ServerName::try_from(NAME).map_err(io::Error::other)?, socket).await
     }

@@ -1,5 +1,7 @@
-//! What a fleet does without one of its containers: the behaviour that Java's integration tests of its container describe and,
-//! being switched off, do not check (`org.apache.rocketmq.test.container`).
+//! Acting-master behaviour of a fleet that has lost one of its containers.
+//!
+//! The tests cover what Java's container integration tests (`org.apache.rocketmq.test.container`) describe. Those tests
+//! are disabled in Java, so they check nothing there.
 
 use bytes::Bytes;
 use mqcontainer::protocol::body::MessageQueue;
@@ -18,7 +20,7 @@ use crate::support::{Outcome, send_command, until};
 const AUTO_IN_SYNC: FleetSettings = FleetSettings { auto_in_sync: true, remote_escape: true };
 const FIXED_IN_SYNC: FleetSettings = FleetSettings { auto_in_sync: false, remote_escape: false };
 
-/// A message of a delay level, from 1.
+/// Builds a send request with the given delay level. Levels start at 1.
 fn delayed_send_command(topic: &str, level: u32, body: &str) -> Command {
     let properties = format!("DELAY\u{1}{level}\u{2}");
     send_command(topic, Some(&properties), Bytes::copy_from_slice(body.as_bytes()))
@@ -28,8 +30,8 @@ async fn route(fleet: &Fleet, topic: &str) -> Outcome<TopicRouteData> {
     fleet.peer.route_data(&fleet.namesrv_container.namesrv, topic).await
 }
 
-/// `BrokerFailoverIT`, `BrokerMemberGroupIT`, `SlaveBrokerIT`, `GetMaxOffsetFromSlaveIT`, `PullMultipleReplicasIT`,
-/// `PushMultipleReplicasIT`, `SyncConsumerOffsetIT`, `GetMetadataReverseIT`.
+/// Covers Java's `BrokerFailoverIT`, `BrokerMemberGroupIT`, `SlaveBrokerIT`, `GetMaxOffsetFromSlaveIT`,
+/// `PullMultipleReplicasIT`, `PushMultipleReplicasIT`, `SyncConsumerOffsetIT` and `GetMetadataReverseIT`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_acts_as_master_and_the_returning_master_adopts_its_consumer_offsets() -> Outcome<()> {
     let mut fleet = Fleet::start(AUTO_IN_SYNC).await?;
@@ -41,7 +43,11 @@ async fn a_slave_acts_as_master_and_the_returning_master_adopts_its_consumer_off
     }
     let all_bodies: Vec<String> = (0..10).map(|number| number.to_string()).collect();
     for broker in [&master, &first, &second] {
-        assert_eq!(fleet.peer.pull_all(broker, "T", 10).await?, all_bodies, "the same is read from each replica");
+        assert_eq!(
+            fleet.peer.pull_all(broker, "T", 10).await?,
+            all_bodies,
+            "every replica must return the same messages"
+        );
     }
     commit_offset(&fleet.peer, &master, "T", "g", 3).await?;
     for slave in [&first, &second] {
@@ -57,12 +63,12 @@ async fn a_slave_acts_as_master_and_the_returning_master_adopts_its_consumer_off
     for group in 0..SIZE {
         fleet.until_members(group, 2).await;
     }
-    until("the slave with the smallest id acts", || async {
+    until("the slave with the smallest id is the acting master", || async {
         fleet.is_acting_master(0, 1).await.is_ok_and(|acts| acts)
     })
     .await;
     assert!(!fleet.is_acting_master(0, 2).await?);
-    // Clients find it in place of the master, to read only.
+    // The route lists the acting master under the master's id, with read-only permission.
     let route_data = route(&fleet, "T").await?;
     let broker =
         route_data.broker_datas.iter().find(|broker| broker.broker_name == group_name(0)).ok_or("no brokers")?;
@@ -70,7 +76,7 @@ async fn a_slave_acts_as_master_and_the_returning_master_adopts_its_consumer_off
     let queues = route_data.queue_datas.iter().find(|queues| queues.broker_name == group_name(0)).ok_or("no queues")?;
     assert_eq!(queues.perm, 4);
     let send_error =
-        fleet.peer.send(&first, "T", "refused").await.expect_err("an acting slave takes no messages").to_string();
+        fleet.peer.send(&first, "T", "refused").await.expect_err("an acting master must reject sends").to_string();
     assert!(send_error.starts_with("code 14: "), "{send_error}");
     assert_eq!(query_offset(&fleet.peer, &first, request::GET_MAX_OFFSET, "T", "").await?, Some(10));
     assert_eq!(fleet.peer.pull_all(&first, "T", 10).await?, all_bodies);
@@ -79,15 +85,18 @@ async fn a_slave_acts_as_master_and_the_returning_master_adopts_its_consumer_off
     fleet.start_container(0).await?;
     fleet.until_members(0, SIZE).await;
     let committed = query_offset(&fleet.peer, &master, request::QUERY_CONSUMER_OFFSET, "T", "g").await?;
-    assert_eq!(committed, Some(8), "the master has what consumers committed to the slave");
-    until("the slave acts no more", || async { fleet.is_acting_master(0, 1).await.is_ok_and(|acts| !acts) }).await;
+    assert_eq!(committed, Some(8), "the master must adopt the offset that was committed to the slave");
+    until("the slave has stopped acting as master", || async {
+        fleet.is_acting_master(0, 1).await.is_ok_and(|acts| !acts)
+    })
+    .await;
     fleet.until_in_sync(0, 2).await;
     assert_eq!(fleet.peer.send(&master, "T", "10").await?, QueueOffset(10));
     assert_eq!(query_offset(&fleet.peer, &first, request::QUERY_CONSUMER_OFFSET, "T", "g").await?, Some(8));
     fleet.stop().await
 }
 
-/// What the masters of groups 1 and 2 and the first slave of group 0 have of the topic, sorted.
+/// Returns the sorted bodies in topic `T` on the masters of groups 1 and 2 and on the first slave of group 0.
 async fn delivered_bodies(fleet: &Fleet) -> Vec<String> {
     let mut bodies = Vec::new();
     for (group, id) in [(1, 0), (2, 0), (0, 1)] {
@@ -97,7 +106,8 @@ async fn delivered_bodies(fleet: &Fleet) -> Vec<String> {
     bodies
 }
 
-/// `ScheduledMessageIT`, `ScheduleSlaveActingMasterIT`: with a master beside the acting slave and without one.
+/// Covers Java's `ScheduledMessageIT` and `ScheduleSlaveActingMasterIT`, both with and without another group's master
+/// in the acting master's container.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn delayed_messages_are_delivered_once_while_their_master_is_down() -> Outcome<()> {
     for has_local_master in [true, false] {
@@ -105,21 +115,22 @@ async fn delayed_messages_are_delivered_once_while_their_master_is_down() -> Out
         fleet.create_topic("T").await?;
         fleet.until_in_sync(0, 2).await;
         if !has_local_master {
-            // Container 1 has the acting slave and the master of group 1: that master goes, group 2's stays elsewhere.
+            // Container 1 holds the future acting master and the master of group 1. Removing that master leaves only
+            // the master of group 2, which is in another container.
             fleet.peer.remove_broker(&fleet.container(1).admin.clone(), &group_name(1)).await?;
         }
         let master = fleet.broker(0, 0);
         for number in 0..4 {
-            // Level 2 is 5 s: time enough to take the master away, and nothing depends on that.
+            // Level 2 is 5 s. That is normally enough time to stop the master, but the test also passes if it is not.
             fleet.peer.call(&master, delayed_send_command("T", 2, &format!("delayed {number}"))).await?;
         }
         fleet.until_in_sync(0, 2).await;
         fleet.stop_container(0).await?;
-        until("all that was delayed has come", || async { delivered_bodies(&fleet).await.len() >= 4 }).await;
+        until("all delayed messages are delivered", || async { delivered_bodies(&fleet).await.len() >= 4 }).await;
         let expected: Vec<String> = (0..4).map(|number| format!("delayed {number}")).collect();
         assert_eq!(delivered_bodies(&fleet).await, expected);
 
-        // The master that is back does not deliver them again: what it delivers next is the new one.
+        // The restarted master must not deliver them again, so its next delivery is the new message.
         fleet.start_container(0).await?;
         fleet.until_members(0, SIZE).await;
         fleet.until_in_sync(0, 2).await;
@@ -136,7 +147,7 @@ async fn delayed_messages_are_delivered_once_while_their_master_is_down() -> Out
     Ok(())
 }
 
-/// `ScheduleSlaveActingMasterIT` and `GetMetadataReverseIT`, for timers.
+/// Covers Java's `ScheduleSlaveActingMasterIT` and `GetMetadataReverseIT` for timer messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timers_continue_on_an_acting_master_and_then_on_the_returning_master() -> Outcome<()> {
     let timer = |seconds: u32, body: &'static str| {
@@ -150,8 +161,8 @@ async fn timers_continue_on_an_acting_master_and_then_on_the_returning_master() 
     fleet.peer.call(&master, timer(1, "1 at the master")).await?;
     fleet.peer.pull_all(&slave, "T", 1).await?;
     fleet.stop_container(0).await?;
-    until("both have come", || async { delivered_bodies(&fleet).await.len() >= 2 }).await;
-    until("the slave knows that", || async {
+    until("both timer messages are delivered", || async { delivered_bodies(&fleet).await.len() >= 2 }).await;
+    until("the slave reports no pending timer messages", || async {
         let counts = fleet.peer.call(&slave, Command { code: request::GET_TIMER_METRICS, ..Command::default() }).await;
         counts.is_ok_and(|counts| String::from_utf8_lossy(&counts.body.to_bytes()).contains(r#""count":0"#))
     })
@@ -159,10 +170,13 @@ async fn timers_continue_on_an_acting_master_and_then_on_the_returning_master() 
 
     fleet.start_container(0).await?;
     fleet.until_members(0, SIZE).await;
-    until("the slave acts no more", || async { fleet.is_acting_master(0, 1).await.is_ok_and(|acts| !acts) }).await;
+    until("the slave has stopped acting as master", || async {
+        fleet.is_acting_master(0, 1).await.is_ok_and(|acts| !acts)
+    })
+    .await;
     fleet.until_in_sync(0, 2).await;
     fleet.peer.call(&master, timer(1, "3 at the master again")).await?;
-    until("the third has come", || async { delivered_bodies(&fleet).await.len() >= 3 }).await;
+    until("the third timer message is delivered", || async { delivered_bodies(&fleet).await.len() >= 3 }).await;
     assert_eq!(delivered_bodies(&fleet).await, ["1 at the master", "2 at the slave", "3 at the master again"]);
     let (_, metrics) = fleet.container(1).page("/metrics").await?;
     assert!(
@@ -172,7 +186,8 @@ async fn timers_continue_on_an_acting_master_and_then_on_the_returning_master() 
     fleet.stop().await
 }
 
-/// `PullMultipleReplicasIT`: what a consumer sends back to a slave is stored by a master of the same container.
+/// Covers Java's `PullMultipleReplicasIT`: a message that a consumer sends back to a slave is stored by a master in the
+/// same container.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_sent_back_to_a_slave_is_redelivered() -> Outcome<()> {
     let fleet = Fleet::start(AUTO_IN_SYNC).await?;
@@ -186,11 +201,11 @@ async fn a_message_sent_back_to_a_slave_is_redelivered() -> Outcome<()> {
         send_back.ext.set(key, value);
     }
     fleet.peer.call(&slave, send_back.clone()).await?;
-    // The master beside that slave.
+    // The master of group 1 runs in the same container as that slave.
     assert_eq!(fleet.peer.pull_all(&fleet.broker(1, 0), "%RETRY%g", 1).await?, ["again"]);
     send_back.ext.set("delayLevel", "-1");
     fleet.peer.call(&slave, send_back).await?;
-    until("it is in the dead letter topic", || async {
+    until("the message is in the dead letter topic", || async {
         let max = query_offset(&fleet.peer, &fleet.broker(1, 0), request::GET_MAX_OFFSET, "%DLQ%g", "").await;
         max.is_ok_and(|max| max == Some(1))
     })
@@ -198,7 +213,7 @@ async fn a_message_sent_back_to_a_slave_is_redelivered() -> Outcome<()> {
     fleet.stop().await
 }
 
-/// How many queues a client gets when it locks one of group 0 at the master.
+/// Asks the master of group 0 to lock one queue and returns the number of queues that it locked.
 async fn lock_queue_count(fleet: &Fleet) -> Outcome<usize> {
     let queue = MessageQueue { topic: "T".into(), broker_name: group_name(0), queue_id: 0 };
     let lock_request = LockRequest {
@@ -213,8 +228,9 @@ async fn lock_queue_count(fleet: &Fleet) -> Outcome<usize> {
     Ok(json::from_java::<LockResponse>(&response.body.to_bytes())?.locked.len())
 }
 
-/// ASYNC_FLUSH: what two replicas have acknowledged survives the power failure of the master alone. The power failure is a log that
-/// ends in zeros, as a file system leaves it, and a process that has not said goodbye.
+/// With `ASYNC_FLUSH`, a message that two replicas have acknowledged survives a power failure of the master alone. The
+/// test simulates the failure with a commit log that ends in zeros, as a file system would leave it, and with the
+/// `abort` file of an unclean shutdown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_recovers_lost_messages_from_its_slaves() -> Outcome<()> {
     let mut fleet = Fleet::start(AUTO_IN_SYNC).await?;
@@ -231,9 +247,9 @@ async fn a_master_recovers_lost_messages_from_its_slaves() -> Outcome<()> {
     fleet.stop_container(0).await?;
     let store = fleet.store(0, 0);
     std::fs::write(store.join("abort"), "")?;
-    // It says what was synced, which in this story nothing was.
+    // The checkpoint records how much was fsynced. In this scenario nothing was.
     std::fs::remove_file(store.join("checkpoint"))?;
-    let log = std::fs::read_dir(store.join("commitlog"))?.next().ok_or("no log")??.path();
+    let log = std::fs::read_dir(store.join("commitlog"))?.next().ok_or("no commit log file")??.path();
     let mut bytes = std::fs::read(&log)?;
     bytes[usize::try_from(log_offsets[12])? + 20..].fill(0);
     std::fs::write(&log, bytes)?;
@@ -249,7 +265,8 @@ async fn a_master_recovers_lost_messages_from_its_slaves() -> Outcome<()> {
     fleet.stop().await
 }
 
-/// `AddAndRemoveBrokerIT` and `SlaveBrokerIT`: one slave is removed by 903 and added again by 902.
+/// Covers Java's `AddAndRemoveBrokerIT` and `SlaveBrokerIT`: a slave is removed with `REMOVE_BROKER` (903) and added
+/// again with `ADD_BROKER` (902).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_is_removed_and_added_again() -> Outcome<()> {
     let fleet = Fleet::start(AUTO_IN_SYNC).await?;
@@ -264,7 +281,7 @@ async fn a_slave_is_removed_and_added_again() -> Outcome<()> {
     fleet.peer.call(admin, remove.clone()).await?;
     assert_eq!(fleet.peer.ask(admin, remove).await?.code, 211);
     fleet.until_members(0, 2).await;
-    until("one link is left", || async {
+    until("the master has one replication connection left", || async {
         fleet.peer.ha_status(&fleet.broker(0, 0)).await.is_ok_and(|status| status.ha_connection_info.len() == 1)
     })
     .await;
@@ -278,26 +295,34 @@ async fn a_slave_is_removed_and_added_again() -> Outcome<()> {
     fleet.stop().await
 }
 
-/// `RebalanceLockOnSlaveIT` and `SendMultipleReplicasIT`.
+/// Covers Java's `RebalanceLockOnSlaveIT` and `SendMultipleReplicasIT`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_and_sends_with_fewer_replicas() -> Outcome<()> {
     let mut fleet = Fleet::start(FIXED_IN_SYNC).await?;
     fleet.create_topic("T").await?;
     fleet.until_in_sync(0, 2).await;
-    until("three lock", || async { lock_queue_count(&fleet).await.is_ok_and(|count| count == 1) }).await;
+    until("the lock is granted with all three replicas running", || async {
+        lock_queue_count(&fleet).await.is_ok_and(|count| count == 1)
+    })
+    .await;
     fleet.peer.send(&fleet.broker(0, 0), "T", "three replicas").await?;
 
-    // Two of three: the master of group 0 and its slave 1.
+    // Two of the three replicas of group 0 remain: the master and slave 1.
     fleet.stop_container(2).await?;
     fleet.until_members(0, 2).await;
-    until("two of three lock", || async { lock_queue_count(&fleet).await.is_ok_and(|count| count == 1) }).await;
+    until("the lock is granted with two of three replicas running", || async {
+        lock_queue_count(&fleet).await.is_ok_and(|count| count == 1)
+    })
+    .await;
     fleet.peer.send(&fleet.broker(0, 0), "T", "two replicas").await?;
 
     fleet.stop_container(1).await?;
     fleet.until_members(0, 1).await;
     fleet.until_in_sync(0, 0).await;
-    until("one of three locks nothing", || async { lock_queue_count(&fleet).await.is_ok_and(|count| count == 0) })
-        .await;
+    until("the lock is refused with one of three replicas running", || async {
+        lock_queue_count(&fleet).await.is_ok_and(|count| count == 0)
+    })
+    .await;
     let refused =
         fleet.peer.send(&fleet.broker(0, 0), "T", "one replica").await.expect_err("inSyncReplicas = 2").to_string();
     assert!(refused.starts_with("code 1: in-sync replicas not enough"), "{refused}");
@@ -309,7 +334,9 @@ async fn locks_and_sends_with_fewer_replicas() -> Outcome<()> {
         fleet.stop_container(container).await?;
     }
     fleet.until_members(0, 1).await;
-    until("one replica is enough", || async { fleet.peer.send(&fleet.broker(0, 0), "T", "one replica").await.is_ok() })
-        .await;
+    until("a send succeeds with a single replica", || async {
+        fleet.peer.send(&fleet.broker(0, 0), "T", "one replica").await.is_ok()
+    })
+    .await;
     fleet.stop().await
 }

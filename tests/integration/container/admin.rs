@@ -1,4 +1,5 @@
-//! 902, 903, 25, 26 and codes nobody knows, on the container's own port.
+//! Requests to the container's admin port: `ADD_BROKER` (902), `REMOVE_BROKER` (903), `UPDATE_BROKER_CONFIG` (25),
+//! `GET_BROKER_CONFIG` (26) and unsupported codes.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use mqcontainer::protocol::headers::container::AddBrokerRequest;
 use crate::container::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, java_conf, until};
 
-/// A request of one code with a text body.
+/// Builds a request with the given code and a text body.
 fn command(code: i32, body: &str) -> Command {
     Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() }
 }
@@ -48,7 +49,7 @@ async fn a_broker_is_added_used_removed_and_added_again() -> Outcome<()> {
     assert_eq!(peer.remove_broker(&running.admin, "b").await?.code, 0);
     let masters = peer.route(&running.namesrv, "TBW102").await?;
     assert_eq!(masters.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["a"]);
-    // The ports are free before the answer, so somebody else may have them at once.
+    // The broker's ports are released before the response is sent, so they can be bound again immediately.
     drop((TcpListener::bind(("127.0.0.1", port))?, TcpListener::bind(("127.0.0.1", port - 2))?));
     assert_eq!(code_and_remark(&peer.remove_broker(&running.admin, "b").await?), (211, "Broker not exist"));
 
@@ -66,7 +67,7 @@ async fn a_failed_add_broker_releases_its_resources() -> Outcome<()> {
     let port = free_port();
     let conf = write_conf(&running, "b", port)?;
 
-    // The second of its ports is taken: the first must be given back.
+    // The broker's second (VIP) port is in use, so the failed start must release the first port.
     let occupied_port = TcpListener::bind(("127.0.0.1", port - 2))?;
     let response = peer.add_broker(&running.admin, &conf).await?;
     let remark = response.remark.unwrap_or_default();
@@ -74,7 +75,7 @@ async fn a_failed_add_broker_releases_its_resources() -> Outcome<()> {
     assert!(remark.starts_with("start broker failed: ") && remark.contains(&(port - 2).to_string()), "{remark}");
     drop((TcpListener::bind(("127.0.0.1", port))?, occupied_port));
 
-    // Its store is locked by somebody else: ports and registration must be given back.
+    // The broker's store is already locked, so the failed start must release the ports and leave no registration.
     let lock = running.file("store-b");
     std::fs::create_dir_all(&lock)?;
     let held_lock = running.env.disk.lock(&lock.join("lock"))?;
@@ -84,7 +85,7 @@ async fn a_failed_add_broker_releases_its_resources() -> Outcome<()> {
     let masters = peer.route(&running.namesrv, "TBW102").await?;
     assert_eq!(masters.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["a"]);
 
-    // The same on the same ports now works, and the neighbour never noticed.
+    // The same request with the same ports now succeeds, and broker `a` was not affected.
     assert_eq!(peer.add_broker(&running.admin, &conf).await?.code, 0);
     peer.send(&format!("127.0.0.1:{port}"), "T", "b").await?;
     peer.send(&format!("127.0.0.1:{neighbour}"), "T", "a").await?;
@@ -110,7 +111,7 @@ async fn invalid_add_broker_requests_are_rejected_with_java_remarks() -> Outcome
     assert_eq!(missing.code, 1);
     assert!(missing.remark.unwrap_or_default().starts_with("addBroker properties empty: "));
 
-    // The neighbour's port: refused before anything is opened.
+    // A port conflict with broker `a` is rejected before anything is opened.
     let clash = write_conf(&running, "b", port + 2)?;
     let clash = peer.add_broker(&running.admin, &clash).await?;
     assert_eq!(clash.code, 1);
@@ -140,7 +141,7 @@ async fn the_configuration_is_shown_and_changed() -> Outcome<()> {
 
     let changed = peer.call(&running.admin, command(request::UPDATE_BROKER_CONFIG, "namesrvAddr=127.0.0.1:1")).await?;
     assert!(changed.ext.get("version").is_some_and(|version| version.contains("\"counter\":1")));
-    until("the new NameServer is asked", || async {
+    until("/readyz lists the new NameServer", || async {
         running.page("/readyz").await.is_ok_and(|(_, ready)| ready.contains("NameServer 127.0.0.1:1 "))
     })
     .await;
@@ -170,7 +171,11 @@ async fn config_updates_are_written_to_the_broker_file_or_report_an_error() -> O
     };
 
     assert_eq!(code_and_remark(&update(71).await?), (0, ""));
-    assert_eq!(std::fs::read_to_string(&conf)?, format!("{before}fileReservedTime=71\n"), "all other lines stay");
+    assert_eq!(
+        std::fs::read_to_string(&conf)?,
+        format!("{before}fileReservedTime=71\n"),
+        "all other lines must be preserved"
+    );
 
     faults.replaces_fail.store(true, Ordering::SeqCst);
     let expected_remark =
@@ -179,23 +184,30 @@ async fn config_updates_are_written_to_the_broker_file_or_report_an_error() -> O
         assert_eq!(
             code_and_remark(&update(70).await?),
             (1, expected_remark.as_str()),
-            "also when it is asked for again"
+            "a repeated update must report the error again"
         );
         assert_eq!(reserved_time_line().await?, "fileReservedTime=70");
         assert_eq!(std::fs::read_to_string(&conf)?, format!("{before}fileReservedTime=71\n"));
     }
     faults.replaces_fail.store(false, Ordering::SeqCst);
-    assert_eq!(code_and_remark(&update(70).await?), (0, ""), "the same again makes it good");
+    assert_eq!(
+        code_and_remark(&update(70).await?),
+        (0, ""),
+        "repeating the update must write the file once the disk works"
+    );
     assert_eq!(std::fs::read_to_string(&conf)?, format!("{before}fileReservedTime=70\n"));
 
     std::fs::rename(&conf, running.file("moved.conf"))?;
     assert_eq!(update(69).await?.code, 1);
-    assert!(!conf.exists(), "a file with one line in place of the operator's would start no broker");
+    assert!(
+        !conf.exists(),
+        "a missing file must not be recreated: a file with only the changed key could not start the broker"
+    );
     std::fs::rename(running.file("moved.conf"), &conf)?;
     assert_eq!(code_and_remark(&update(69).await?), (0, ""));
     peer.remove_broker(&running.admin, "b").await?;
     assert_eq!(peer.add_broker(&running.admin, &conf).await?.code, 0);
-    assert_eq!(reserved_time_line().await?, "fileReservedTime=69", "it holds after the next start");
+    assert_eq!(reserved_time_line().await?, "fileReservedTime=69", "the change must survive a restart");
     running.stop().await;
     Ok(())
 }

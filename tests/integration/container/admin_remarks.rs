@@ -1,4 +1,5 @@
-//! What an operator is told who adds and removes brokers: which one it was, and how long that holds.
+//! Remarks in the responses to adding and removing a broker. They name the broker and say whether the change survives a
+//! restart of the container.
 
 use mqcontainer::protocol::command::Command;
 use serde_json::Value;
@@ -24,7 +25,8 @@ async fn the_remark_names_the_config_line_that_makes_a_change_permanent() -> Out
     let table = format!("take the table [[broker]] away at {file}:{line}");
     check(peer.remove_broker(&running.admin, "a").await?, &["DefaultCluster_a_0 removed", temporary_hint, &table]);
 
-    // Another broker of that name is no reason to say that it lasts.
+    // The container's file has a different broker with the same name. The remark must not claim that the added one
+    // survives a restart.
     let other = running.file("a.conf");
     std::fs::write(&other, java_conf("a", free_port(), &running.file("another")))?;
     let replaced_hint =
@@ -47,7 +49,7 @@ async fn the_remark_reflects_the_current_config_file() -> Outcome<()> {
     let added = remark(peer.add_broker(&running.admin, &conf).await?);
     assert!(added.contains("only until the container's next start"), "{added}");
 
-    // The operator does what the answer says.
+    // The operator follows the advice in the remark.
     let table = format!("[[broker]]\ninclude = \"{}\"\n", conf.display());
     std::fs::write(
         running.file("container.toml"),
@@ -61,14 +63,14 @@ async fn the_remark_reflects_the_current_config_file() -> Outcome<()> {
     Ok(())
 }
 
-/// The members of the group in a container: name, number, and the id for clients.
+/// Returns the name, member number and client-visible broker id of each DLedger member in a container.
 async fn members(running: &Running) -> Outcome<Vec<(String, i64, i64)>> {
     let body: Value = serde_json::from_str(&running.page("/brokers").await?.1)?;
     let member = |broker: &Value| {
         let dledger = &broker["dledger"];
         Some((dledger["member"].as_str()?.to_owned(), broker["id"].as_i64()?, dledger["id_for_clients"].as_i64()?))
     };
-    Ok(body["brokers"].as_array().ok_or("no list")?.iter().filter_map(member).collect())
+    Ok(body["brokers"].as_array().ok_or("/brokers has no list of brokers")?.iter().filter_map(member).collect())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,7 +86,7 @@ async fn a_sole_dledger_member_is_removed_by_member_number_or_client_visible_id(
             text.replacen("[container]", &format!("[container]\nnamesrvAddr = \"{}\"", namesrv_container.namesrv), 1);
         containers.push(Running::from_text(dir, &text, own_ports, |env| env).await?);
     }
-    until("one leads, and all know it", || async {
+    until("there is one leader and all three members are registered", || async {
         let mut leaders = 0;
         for container in &containers {
             let listed = members(container).await.unwrap_or_default();
@@ -94,7 +96,8 @@ async fn a_sole_dledger_member_is_removed_by_member_number_or_client_visible_id(
         leaders == 1 && route.is_ok_and(|route| route.broker_datas.iter().any(|group| group.broker_addrs.len() == 3))
     })
     .await;
-    // First a follower, by the id that `mqadmin clusterList` shows; then the leader, which clients see under 0.
+    // A follower is removed first, by the id that `mqadmin clusterList` shows. Then the leader, which clients see under
+    // id 0, is removed by its member number.
     containers.sort_by_key(|container| container.admin.clone());
     let mut listed = Vec::new();
     for container in &containers {
@@ -121,7 +124,10 @@ async fn a_sole_dledger_member_is_removed_by_member_number_or_client_visible_id(
     assert_eq!(members(container).await?, []);
     let ((name, number, _), container) = &listed[2];
     let removed = peer.remove_broker_id(&container.admin, "g", *number).await?;
-    assert!(removed.remark.unwrap_or_default().contains(&format!("({name}) removed")), "its number means it as well");
+    assert!(
+        removed.remark.unwrap_or_default().contains(&format!("({name}) removed")),
+        "the member number must also identify the member"
+    );
     for container in containers {
         container.stop().await;
     }

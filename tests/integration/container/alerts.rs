@@ -1,4 +1,5 @@
-//! The rules of examples/prometheus/alerts.yml: each trouble makes its rule hold, and the rule holds until it is over.
+//! Tests of the alert rules in `examples/prometheus/alerts.yml`. Each failure makes its alert fire, and the alert keeps
+//! firing until the failure is over.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::container::promql::ScrapeHistory;
 use crate::container::slaves::slave_table;
 use crate::support::{DEADLINE, Outcome, Peer, Running, broker_table, free_port, java_conf};
 
-/// What a Prometheus knows of one container.
+/// A stand-in for a Prometheus server that scrapes one container.
 struct AlertWatcher<'a> {
     running: &'a Running,
     history: ScrapeHistory,
@@ -25,7 +26,8 @@ impl<'a> AlertWatcher<'a> {
         AlertWatcher { running, history: ScrapeHistory::default() }
     }
 
-    /// Scrapes until the rule holds, or no longer does, for a series with this in its labels.
+    /// Scrapes until the alert fires (or, if `fires` is false, does not fire) for a series whose labels contain
+    /// `label`.
     async fn until_alert(&mut self, alert: &str, fires: bool, label: &str) -> Outcome<()> {
         let polling = async {
             loop {
@@ -36,7 +38,7 @@ impl<'a> AlertWatcher<'a> {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let timeout_message = || format!("{alert} of {label} does not become {fires}");
+        let timeout_message = || format!("timed out waiting for {alert} with {label} to reach firing = {fires}");
         tokio::time::timeout(DEADLINE, polling).await.map_err(|_| timeout_message().into())
     }
 }
@@ -72,7 +74,7 @@ async fn alerts_fire_for_down_missing_and_unreplicated_brokers() -> Outcome<()> 
 
     let mut history = watcher.history;
     assert!(history.alerts("ContainerGone").is_empty());
-    let http = running.container.http_address().ok_or("there is no [http]")?;
+    let http = running.container.http_address().ok_or("the container has no HTTP endpoint")?;
     running.stop().await;
     history.record_scrape(crate::support::get(http, "/metrics").await.ok().map(|(_, metrics)| metrics));
     assert_eq!(history.alerts("ContainerGone").len(), 1);

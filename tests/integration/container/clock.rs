@@ -1,4 +1,4 @@
-//! The clocks of a machine on which hours pass when a test says so.
+//! A test clock that follows the system's wall and monotonic clocks and can be advanced by hours at once.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

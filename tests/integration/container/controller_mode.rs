@@ -1,4 +1,5 @@
-//! Brokers under a Controller, as operators meet them: stops, dead disks, a Controller that is away, and older groups that are converted.
+//! Brokers in controller mode from an operator's point of view: shutdowns, disk failures, Controller outages and the
+//! conversion of existing groups.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,10 +24,10 @@ use crate::support::{
 
 const TOPIC: &str = "Switched";
 
-/// With this, whoever waits for a master's lease to end fails the test.
+/// Sets a heartbeat timeout so long that a test fails if a failover has to wait for the master's lease to expire.
 pub const NO_TIMEOUT: &str = "controllerHeartBeatTimeoutMills = 600000\n";
 
-/// A message waits until the slaves have synced its topic, which may take seconds.
+/// Raises `slaveTimeout`, because a send waits until the slaves have replicated its topic, which may take seconds.
 const SLOW_SLAVES: &str = "slaveTimeout = 20000\n";
 
 fn controller_table(dir: &Path, port: u16) -> String {
@@ -36,7 +37,7 @@ fn controller_table(dir: &Path, port: u16) -> String {
     )
 }
 
-/// The broker of `g` in folder `g-number`, on a new port.
+/// Returns the `[[broker]]` table of a replica of group `g`, with a free port and the store directory `g-<number>`.
 fn replica_table(dir: &Path, number: usize, extra_config: &str) -> String {
     let store = format!("storePathRootDir = \"{}/g-{number}\"", dir.display());
     format!("{}brokerId = {number}\n{store}\nslaveReadEnable = true\n{extra_config}", broker_table("g", free_port()))
@@ -44,12 +45,13 @@ fn replica_table(dir: &Path, number: usize, extra_config: &str) -> String {
 
 fn replica_tables(dir: &Path, controller: u16, count: usize, extra_config: &str) -> String {
     let extra_config = format!(
-        "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:{controller}\"\nallAckInSyncStateSet = true\n{extra_config}"
+        "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:{controller}\"\nallAckInSyncStateSet = \
+         true\n{extra_config}"
     );
     (0..count).map(|number| replica_table(dir, number, &extra_config)).collect()
 }
 
-/// A Controller and its replicas.
+/// Returns the configuration tables of a Controller and `count` replicas.
 pub fn group_tables(dir: &Path, count: usize, extra_config: &str) -> String {
     let port = free_port();
     controller_table(dir, port) + &replica_tables(dir, port, count, extra_config)
@@ -62,27 +64,28 @@ pub async fn start(dir: TempDir, tables: impl FnOnce(&Path) -> String) -> Outcom
     Ok(running)
 }
 
-/// A group whose replica number 0 has a disk that can be made to misbehave.
+/// Starts a group in which faults can be injected into the disk of replica 0.
 async fn start_faulty(count: usize, extra_config: &str) -> Outcome<(Running, Arc<Faults>)> {
     let (dir, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("g-0"), faults: Arc::clone(&faults) };
     let tables = group_tables(dir.path(), count, extra_config);
     let running = Running::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
-    // As in the program: an append that hangs may have the thread that looks at sockets and timers.
+    // The binary starts a spare worker too: a hung append may block the thread that polls sockets and timers.
     running.env.tasks.start_spare_worker();
     Ok((running, faults))
 }
 
 async fn until_ready(running: &Running) {
-    until("all are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) }).await;
+    until("all brokers are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
+        .await;
 }
 
-/// A replica: its number in the container, its address, and what it is.
+/// A replica's number in the container, its address and its status.
 pub type ReplicaInfo = (i64, String, ReplicaStatus);
 
 async fn find_replica(running: &Running, is_wanted: impl Fn(&ReplicaInfo) -> bool) -> ReplicaInfo {
     let found = std::cell::RefCell::new(None);
-    until("there is such a replica", || async {
+    until("a matching replica exists", || async {
         let brokers = running.container.brokers().into_iter();
         let mut replicas =
             brokers.filter_map(|broker| Some((broker.identity.id.0, broker.endpoint.clone(), broker.replica()?)));
@@ -97,10 +100,10 @@ pub async fn find_in_role(running: &Running, role: ReplicaRole) -> ReplicaInfo {
     find_replica(running, |(.., status)| status.role == role).await
 }
 
-/// To whom the NameServer names, until that works.
+/// Sends a message to the master that the NameServer reports, retrying until the send succeeds.
 async fn send(running: &Running, body: &str) {
     let peer = Peer::new();
-    until("a master takes the message", || async {
+    until("a master accepts the message", || async {
         let Some((_, master)) = peer.route(&running.namesrv, "TBW102").await.unwrap_or_default().pop() else {
             return false;
         };
@@ -109,7 +112,8 @@ async fn send(running: &Running, body: &str) {
     .await;
 }
 
-/// What was sent again after a lost answer may be there twice.
+/// Waits until every replica has exactly these bodies. Consecutive duplicates are ignored, because a send that is
+/// retried after a lost response may be stored twice.
 async fn until_all_replicas_have(running: &Running, bodies: &[&str]) {
     let peer = Peer::new();
     for broker in running.container.brokers() {
@@ -133,21 +137,21 @@ async fn epochs(address: &str) -> Outcome<EpochEntryCache> {
     Ok(json::from_java(&response.body.to_bytes())?)
 }
 
-/// Makes that one master of a group that is whole.
+/// Waits until all replicas are ready, then makes replica `number` the master.
 async fn elect(running: &Running, number: i64) -> Outcome<ReplicaInfo> {
     until_ready(running).await;
     designate(running, number).await
 }
 
-/// `mqadmin electMaster`, unless that one is master.
+/// Makes replica `number` the master, as `mqadmin electMaster` does, unless it already is.
 async fn designate(running: &Running, number: i64) -> Outcome<ReplicaInfo> {
     let (.., status) = find_replica(running, |found| found.0 == number && found.2.controller.is_some()).await;
     let id = status.id.unwrap().to_string();
     let fields =
         [("clusterName", "DefaultCluster"), ("brokerName", "g"), ("brokerId", &id), ("designateElect", "true")];
     let (peer, controller) = (Peer::new(), status.controller.unwrap());
-    // On a busy machine a slave that is late after an election leaves the set for a moment.
-    until("the Controller elects it", || async {
+    // The election is retried: on a busy machine, a slave that lags after an election briefly leaves the SyncStateSet.
+    until("the Controller elects the replica", || async {
         let response = peer.ask(&controller, command(request::CONTROLLER_ELECT_MASTER, &fields)).await;
         matches!(response.unwrap().code, response::SUCCESS | response::CONTROLLER_MASTER_STILL_EXIST)
     })
@@ -162,7 +166,7 @@ async fn a_stopped_master_hands_over_topics_groups_offsets_and_scheduled_message
         start(tempfile::tempdir()?, |dir| group_tables(dir, 3, &extra_config) + "asyncLearner = true\n").await?;
     find_replica(&running, |(.., status)| status.role == ReplicaRole::Master && status.sync_state_set.len() >= 2).await;
     let (peer, (old, address, before)) = (Peer::new(), find_in_role(&running, ReplicaRole::Master).await);
-    assert_eq!(before.sync_state_set.len(), 2, "the learner stays out");
+    assert_eq!(before.sync_state_set.len(), 2, "the async learner must not join the SyncStateSet");
     send(&running, "before").await;
     let group = br#"{"groupName":"readers","retryMaxTimes":7}"#.to_vec().into();
     peer.call(&address, Command { body: group, ..command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]) }).await?;
@@ -183,10 +187,14 @@ async fn a_stopped_master_hands_over_topics_groups_offsets_and_scheduled_message
         Some("1")
     );
     let clamped = peer.call(&address, command(request::QUERY_CONSUMER_OFFSET, &beyond_end_fields)).await?;
-    assert_eq!(clamped.ext.get("offset"), Some("0"), "an offset beyond its queue would pass new messages over");
+    assert_eq!(
+        clamped.ext.get("offset"),
+        Some("0"),
+        "a consumer offset beyond the end of its queue would skip new messages"
+    );
     let group = peer.call(&address, command(request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "readers")])).await?;
     assert_eq!(serde_json::from_slice::<Value>(&group.body.to_bytes())?["retryMaxTimes"], 7);
-    // Whatever came twice would stand before one that is sent now.
+    // A duplicate delivery of the earlier message would appear in the queue before the message that is sent now.
     for (topic, property) in scheduled {
         peer.pull_all(&address, topic, 1).await?;
         peer.call(&address, send_command(topic, Some(property), "last".into())).await?;
@@ -219,7 +227,7 @@ async fn an_open_transaction_and_a_popped_message_survive_a_failover() -> Outcom
             .collect::<Vec<_>>()
     };
     peer.send(&address, TOPIC, "popped").await?;
-    until("it is popped", || async { pop(&address).await == [b"popped"] }).await;
+    until("the message is popped", || async { pop(&address).await == [b"popped"] }).await;
     let properties = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}examples\u{2}UNIQ_KEY\u{1}K\u{2}";
     let half = peer.call(&address, send_command(TOPIC, Some(properties), "committed".into())).await?;
     let log_offset = message_id::decode(half.ext.get("msgId").unwrap()).unwrap().1.to_string();
@@ -232,12 +240,12 @@ async fn an_open_transaction_and_a_popped_message_survive_a_failover() -> Outcom
         ("commitOrRollback", "8"),
         ("msgId", "K"),
     ];
-    until("it is committed", || async {
+    until("the transaction is committed", || async {
         peer.call(&address, command(request::END_TRANSACTION, &end_fields)).await.is_ok()
     })
     .await;
     until_all_replicas_have(&running, &["popped", "committed"]).await;
-    until("the other one stays invisible", || async { pop(&address).await == [b"committed"] }).await;
+    until("a pop returns only the committed message", || async { pop(&address).await == [b"committed"] }).await;
     running.stop().await;
     Ok(())
 }
@@ -247,7 +255,7 @@ async fn elections_without_writes_keep_their_epochs_and_http_endpoints_show_them
     let running = start(tempfile::tempdir()?, |dir| group_tables(dir, 2, NO_TIMEOUT)).await?;
     let (first, ..) = find_in_role(&running, ReplicaRole::Master).await;
     let (peer, (_, second, _)) = (Peer::new(), elect(&running, 1 - first).await?);
-    until("the old master follows", || async {
+    until("the old master replicates from the new one", || async {
         peer.ha_status(&second).await.is_ok_and(|status| status.ha_connection_info.iter().any(|link| link.diff == 0))
     })
     .await;
@@ -286,7 +294,7 @@ async fn assert_master_is_replaced(set_fault: fn(&Faults, bool), timeout: &str) 
     let unacked_send = tokio::spawn(async move { Peer::new().send(&address, "Other", "lost").await.is_ok() });
     find_replica(&running, |(number, _, status)| *number == 1 && status.role == ReplicaRole::Master).await;
     set_fault(&faults, false);
-    assert!(!unacked_send.await?, "the old master acknowledges what the new one has not");
+    assert!(!unacked_send.await?, "the old master acknowledged a message that the new master does not have");
     send(&running, "after").await;
     until_all_replicas_have(&running, &["before", "after"]).await;
     running.stop().await;
@@ -314,13 +322,15 @@ async fn a_master_whose_disk_is_full_steps_down() -> Outcome<()> {
     Ok(())
 }
 
-/// Replica 1 is master, and all of them are linked and in its set, which they do not leave for being slow. With the master's address.
+/// Starts a group in which replica 1 is master and replica 0 has the faulty disk. All replicas are connected and in the
+/// SyncStateSet, and long timeouts keep slow ones in it. The returned string is the master's address.
 async fn with_faulty_slave(count: usize, slave_timeout: u32) -> Outcome<(Running, Arc<Faults>, String)> {
     let long_timeouts = "haMaxTimeSlaveNotCatchup = 600000\nhaHousekeepingInterval = 600000";
     let (running, faults) =
         start_faulty(count, &format!("{NO_TIMEOUT}{long_timeouts}\nslaveTimeout = {slave_timeout}\n")).await?;
     let (_, address, _) = elect(&running, 1).await?;
-    // The first pull makes its group, and the next message waits until the slaves have that: now, not when one of them hangs.
+    // The first pull creates its consumer group, and the next send waits until the slaves have that group. Pulling now
+    // keeps that wait from happening later, while a slave hangs.
     Peer::new().ask(&address, pull_command(TOPIC, Default::default())).await?;
     send(&running, "before").await;
     until_all_replicas_have(&running, &["before"]).await;
@@ -334,12 +344,12 @@ async fn a_new_topic_is_acknowledged_when_it_is_on_the_disk_of_the_slave() -> Ou
     faults.replaces_are_slow.store(true, Ordering::SeqCst);
     let started = std::time::Instant::now();
     Peer::new().call(&master, create_topic_command("Kept", "NORMAL", 1)).await?;
-    // A master waits for 3 s at most, whatever slaveTimeout says.
+    // The master waits for its slaves for at most 3 s here, regardless of `slaveTimeout`.
     let timed_out = started.elapsed().as_secs() >= 3;
     let is_persisted =
         || std::fs::read_to_string(running.file("g-0/config/topics.json")).is_ok_and(|text| text.contains("Kept"));
-    assert!(is_persisted() || timed_out, "it was acknowledged before the slave had it");
-    until("the slave has it", || async { is_persisted() }).await;
+    assert!(is_persisted() || timed_out, "the topic was acknowledged before the slave had persisted it");
+    until("the slave has persisted the topic", || async { is_persisted() }).await;
     faults.replaces_are_slow.store(false, Ordering::SeqCst);
     running.stop().await;
     Ok(())
@@ -354,16 +364,21 @@ async fn a_send_back_is_acknowledged_only_when_the_sync_state_set_has_it() -> Ou
         request::CONSUMER_SEND_MSG_BACK,
         &[("offset", &log_offset), ("group", "examples"), ("delayLevel", "18")],
     );
-    until("it is taken back", || async { peer.call(&master, send_back.clone()).await.is_ok() }).await;
+    until("the send-back is accepted", || async { peer.call(&master, send_back.clone()).await.is_ok() }).await;
     faults.set_stuck(true);
     let response = peer.ask(&master, send_back).await?;
     faults.set_stuck(false);
-    assert_ne!(response.code, response::SUCCESS, "the consumer would go on, and the next master lack the message");
+    assert_ne!(
+        response.code,
+        response::SUCCESS,
+        "after a success the consumer would move on, but the next master would not have the message"
+    );
     running.stop().await;
     Ok(())
 }
 
-/// Only the new master can confirm this backlog, so a promotion that waited for its dispatch would never end.
+/// Only the new master can advance the confirm offset over this backlog. A promotion that waited for the backlog to be
+/// dispatched would therefore never finish.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_slave_promoted_with_an_undispatched_backlog_continues_its_queue_offsets() -> Outcome<()> {
     const BACKLOG: i64 = 100;
@@ -375,7 +390,7 @@ async fn a_slave_promoted_with_an_undispatched_backlog_continues_its_queue_offse
         peer.call(&old, send_command(TOPIC, Some("WAIT\u{1}false\u{2}"), "backlog".into())).await?;
     }
     let end = epochs(&old).await?.max_offset;
-    until("the slave has it", || async { epochs(&new).await.unwrap().max_offset >= end }).await;
+    until("the slave has replicated the backlog", || async { epochs(&new).await.unwrap().max_offset >= end }).await;
     assert_eq!(peer.offset(&new, request::GET_MAX_OFFSET, TOPIC).await?, visible_max_offset);
 
     designate(&running, 2).await?;
@@ -390,7 +405,8 @@ async fn a_slave_promoted_with_an_undispatched_backlog_continues_its_queue_offse
 
 #[test]
 fn the_startup_banner_shows_role_epoch_sync_state_set_and_controller() -> Outcome<()> {
-    // The table does not wait long for an election, and says so when a busy machine has not held it yet.
+    // The banner waits only briefly for an election. On a busy machine it may report that the replica is still waiting
+    // for its role, in which case the test tries again.
     let started = std::time::Instant::now();
     loop {
         let (dir, port) = (tempfile::tempdir()?, free_port());
@@ -421,7 +437,7 @@ async fn a_master_outlives_its_controller_until_it_loses_its_slave_too() -> Outc
 
     let controller = start(dir, |dir| controller_table(dir, port)).await?;
     send(&running, "alone").await;
-    // One that has lost its store learns the group anew.
+    // A Controller that has lost its store learns about the group again from the brokers.
     controller.stop().await;
     let (.., before) = find_in_role(&running, ReplicaRole::Master).await;
     let controller = start(tempfile::tempdir()?, |dir| controller_table(dir, port)).await?;
@@ -433,7 +449,8 @@ async fn a_master_outlives_its_controller_until_it_loses_its_slave_too() -> Outc
     Ok(())
 }
 
-/// The group of these tables comes under a Controller with one more, empty replica, changes its master, and becomes again what it was.
+/// Converts the group that `tables` configures to controller mode, replicates to an additional empty replica, changes
+/// the master, and converts the group back to its original mode.
 async fn convert_to_controller_mode_and_back(
     tables: impl Fn(&Path) -> String,
     count: usize,
@@ -463,7 +480,10 @@ async fn convert_to_controller_mode_and_back(
     let running = start(running.stop().await, &tables).await?;
     send(&running, "back").await;
     until_all_replicas_have(&running, &["before", "controlled", "back"]).await;
-    assert!(!stores.iter().any(|store| store.join("set-aside").exists()), "a log was given up and copied anew");
+    assert!(
+        !stores.iter().any(|store| store.join("set-aside").exists()),
+        "a replica discarded its commit log and resynced"
+    );
     running.stop().await;
     Ok(())
 }
@@ -474,7 +494,7 @@ fn pair_tables(dir: &Path) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_and_its_slave_are_converted_in_place_and_back() -> Outcome<()> {
-    // Java's masters and slaves have no epochs.
+    // The second run deletes the epoch files, because Java's masters and slaves have none.
     tokio::try_join!(
         convert_to_controller_mode_and_back(pair_tables, 2, true),
         convert_to_controller_mode_and_back(pair_tables, 2, false)

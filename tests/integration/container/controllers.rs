@@ -1,4 +1,4 @@
-//! Controllers in containers: their files, their ports, their pages.
+//! Controllers in containers: their configuration files, ports and HTTP endpoints.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 use crate::support::{Outcome, Peer, Running, free_port, until};
 
-/// A container with nothing but one of these Controllers.
+/// Starts a container that runs only Controller `number` of the group at `addresses`.
 pub async fn start(dir: TempDir, addresses: &[String], number: usize) -> Outcome<Running> {
     let peers: Vec<String> =
         addresses.iter().enumerate().map(|(number, address)| format!("n{number}-{address}")).collect();
@@ -38,13 +38,13 @@ async fn until_endpoint_contains(running: &Running, path: &str, status: u16, tex
     .await;
 }
 
-/// Makes a broker name known to whichever of them leads.
+/// Applies for a broker id under the broker name `name`, trying each Controller until the leader accepts.
 async fn apply_broker_id(addresses: &[String], name: &str) {
     let mut command = Command { code: request::CONTROLLER_APPLY_BROKER_ID, ..Command::default() };
     ApplyBrokerIdRequest { cluster_name: "c", broker_name: name, broker_id: BrokerId(1), check_code: "x" }
         .encode(&mut command.ext);
     let peer = Peer::new();
-    until("a leader gives the id", || async {
+    until("the leader grants the broker id", || async {
         for address in addresses {
             if peer.call(address, command.clone()).await.is_ok() {
                 return true;
@@ -99,7 +99,7 @@ async fn a_refused_connection_marks_a_broker_dead_only_if_its_port_was_reachable
     let [controller, mapped, killed] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let running = start(TempDir::new()?, std::slice::from_ref(&controller), 0).await?;
     until_endpoint_contains(&running, "/readyz", 200, "leads").await;
-    // One that was just elected may still refuse.
+    // A newly elected leader may still reject requests, so wait until one succeeds.
     apply_broker_id(std::slice::from_ref(&controller), "first").await;
     let (peer, listener) = (Peer::new(), tokio::net::TcpListener::bind(&killed).await?);
     for (name, address) in [("mapped", &mapped), ("killed", &killed)] {
@@ -113,7 +113,7 @@ async fn a_refused_connection_marks_a_broker_dead_only_if_its_port_was_reachable
             peer.call(&controller, command).await?;
         }
     }
-    // The Controller hangs up when it has taken note.
+    // The Controller probes the port and closes the connection once it has recorded that the port is reachable.
     listener.accept().await?.0.readable().await?;
     drop(listener);
     peer.disconnect(&controller);
@@ -128,7 +128,7 @@ async fn a_refused_connection_marks_a_broker_dead_only_if_its_port_was_reachable
     Ok(())
 }
 
-/// Panics once when it is told to.
+/// A clock that panics on the next monotonic reading after its flag is set, and then clears the flag.
 struct FaultyClock(SystemClock, Arc<AtomicBool>);
 
 impl Clock for FaultyClock {
@@ -142,7 +142,8 @@ impl Clock for FaultyClock {
     }
 }
 
-/// The Controller of this file without a container, so that nobody else reads its clock.
+/// Starts the Controller that `conf` configures. It runs without a container, so that no other component reads its
+/// clock.
 async fn start_without_container(conf: &Path, panics: &Arc<AtomicBool>) -> Outcome<(controller::Handle, OpenPort)> {
     let (config, _) = Config::load(conf, &std::fs::read(conf)?, &outside())?;
     let clock = Arc::new(FaultyClock(SystemClock::new(), Arc::clone(panics)));
@@ -153,7 +154,7 @@ async fn start_without_container(conf: &Path, panics: &Arc<AtomicBool>) -> Outco
     Ok((handle, Dispatch::new(&transport, &env.tasks).open(&"controller".into(), address, None, service)?))
 }
 
-/// A `controller.conf` that is its own `configStorePath`; the Controller's address.
+/// Writes a `controller.conf` whose `configStorePath` is the file itself. Returns the Controller's address.
 fn write_conf(conf: &Path) -> Outcome<[String; 1]> {
     let (address, path) = (format!("127.0.0.1:{}", free_port()), conf.display());
     let text =
@@ -171,7 +172,7 @@ async fn a_controller_restarts_after_a_panic_with_its_acknowledged_state() -> Ou
     apply_broker_id(&address, "a").await;
     let term = handle.status().raft.term;
     panics.store(true, Ordering::SeqCst);
-    until("it has panicked", || async { !panics.load(Ordering::SeqCst) }).await;
+    until("the Controller has panicked", || async { !panics.load(Ordering::SeqCst) }).await;
     apply_broker_id(&address, "b").await;
     let status = handle.status();
     assert!(handle.is_running() && status.raft.term > term, "{status:?}");
@@ -215,7 +216,8 @@ fn java_controller_config_files_load_unchanged() {
         };
         assert!(output.starts_with(expected), "{text}\n{output}");
     };
-    let three_peers = "controllerDLegerGroup = group1\ncontrollerDLegerPeers = n0-127.0.0.1:9878;n1-127.0.0.1:9868;n2-127.0.0.1:9858\n";
+    let three_peers = "controllerDLegerGroup = group1\ncontrollerDLegerPeers = \
+         n0-127.0.0.1:9878;n1-127.0.0.1:9868;n2-127.0.0.1:9858\n";
     let (second_member, standalone_summary) =
         (format!("{three_peers}controllerDLegerSelfId = n1\n"), "controller  0.0.0.0:9868, n1 of group1");
     check(&second_member, standalone_summary);

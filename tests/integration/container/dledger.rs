@@ -1,4 +1,5 @@
-//! A DLedger group in one container and spread over three: clients go on when a leader goes, and nothing that was acknowledged is lost.
+//! DLedger groups in one container and spread over three. Clients continue after the leader stops, and no acknowledged
+//! message is lost.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_p
 
 const TOPIC: &str = "Elected";
 
-/// What a client has sent to the group, wherever its leader was.
+/// A producer that follows the group's leader and records every acknowledged message.
 struct Producer<'a> {
     peer: &'a Peer,
     namesrv: &'a str,
@@ -20,18 +21,18 @@ struct Producer<'a> {
 }
 
 impl Producer<'_> {
-    /// Where clients find the leader.
+    /// Returns the leader's address according to the NameServer.
     async fn leader(&self) -> Option<String> {
         let route = self.peer.route(self.namesrv, "TBW102").await.ok()?;
         route.into_iter().find(|(name, _)| name == "g").map(|(_, address)| address)
     }
 
-    /// Sends as a client does: to the leader the NameServer names, again when that does not take it.
+    /// Sends `count` messages as a client would: to the leader that the NameServer reports, retrying on failure.
     async fn send(&mut self, count: usize) {
         for _ in 0..count {
             let body = format!("message {}", self.acknowledged.len());
             let (peer, this) = (self.peer, &*self);
-            until("the group takes a message", || async {
+            until("the group accepts a message", || async {
                 let Some(leader) = this.leader().await else { return false };
                 peer.send(&leader, TOPIC, &body).await.is_ok()
             })
@@ -40,11 +41,13 @@ impl Producer<'_> {
         }
     }
 
-    /// All of it is there in order; a message that was sent twice because its answer was lost may be there twice.
+    /// Asserts that all acknowledged messages can be read in order. Consecutive duplicates are allowed, because a send
+    /// that is retried after a lost response may be stored twice.
     async fn assert_all_readable(&self) {
-        // As by any client: the term of a new leader may not be open yet, and on a busy machine another one may follow it.
+        // Pulls are retried, as any client would do: a new leader may not serve requests yet, and on a busy machine the
+        // leader may change again.
         let received = RefCell::new(Vec::<String>::new());
-        until("the leader gives all messages out", || async {
+        until("the leader has returned all messages", || async {
             let Some(leader) = self.leader().await else { return false };
             let from = QueueOffset(i64::try_from(received.borrow().len()).unwrap());
             let batch = self.peer.pull(&leader, TOPIC, from).await.unwrap_or_default();
@@ -58,16 +61,16 @@ impl Producer<'_> {
     }
 }
 
-/// `dledger` of each member of the group on this page of /brokers.
+/// Returns the `dledger` object from the container's `/brokers` response for each member of the group, by id.
 async fn member_statuses(running: &Running) -> Outcome<BTreeMap<i64, Value>> {
     let (_, body) = running.page("/brokers").await?;
     let body: Value = serde_json::from_str(&body)?;
-    let brokers = body["brokers"].as_array().ok_or("no list")?.iter();
+    let brokers = body["brokers"].as_array().ok_or("/brokers has no list of brokers")?.iter();
     let members = brokers.filter(|broker| broker["name"] == "g");
     Ok(members.map(|broker| (broker["id"].as_i64().unwrap_or(-1), broker["dledger"].clone())).collect())
 }
 
-/// Waits until all members there are agree on who leads, and says who.
+/// Waits until the containers report `members` members that all agree on the leader, and returns the leader's id.
 async fn agreed_leader(running: &[&Running], members: usize) -> i64 {
     let mut leader = -1;
     let leader_slot = &mut leader;
@@ -87,7 +90,10 @@ async fn agreed_leader(running: &[&Running], members: usize) -> i64 {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(crate::support::DEADLINE, polling).await.is_ok(), "no leader that all know");
+    assert!(
+        tokio::time::timeout(crate::support::DEADLINE, polling).await.is_ok(),
+        "the members did not agree on a leader"
+    );
     leader
 }
 
@@ -102,9 +108,9 @@ async fn a_group_in_one_container_survives_removing_and_adding_its_leader() -> O
     producer.send(20).await;
     let address = |id: i64| format!("127.0.0.1:{}", ports[usize::try_from(id).unwrap()]);
 
-    // Java's ids: the leader is 0, the others have the number of their dLegerSelfId and one more.
+    // Broker ids follow Java: the leader is 0, and a follower is the number in its `dLegerSelfId` plus one.
     let route = || async { peer.route_data(&running.namesrv, TOPIC).await };
-    until("all are registered", || async {
+    until("all members are registered", || async {
         let leader = agreed_leader(&[&running], 3).await;
         let broker_data = route().await.ok().and_then(|route| route.broker_datas.into_iter().next());
         broker_data.is_some_and(|group| {
@@ -113,20 +119,23 @@ async fn a_group_in_one_container_survives_removing_and_adding_its_leader() -> O
         })
     })
     .await;
-    until("all have the log", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) }).await;
+    until("all members have caught up", || async {
+        running.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+    })
+    .await;
     let metrics = running.page("/metrics").await?.1;
     for line in ["mqcontainer_raft_term{", "mqcontainer_raft_role{", "mqcontainer_members_streams 0"] {
         assert!(metrics.contains(line), "{line}\n{metrics}");
     }
 
-    // Nothing happens to the group but messages, and what operators see follows.
+    // The commit offset in `/brokers` must advance on sends alone, without a change of role or membership.
     let leader = agreed_leader(&[&running], 3).await;
     let committed = async || member_statuses(&running).await.ok()?.get(&leader)?["committed"].as_i64();
     let before = committed().await;
     producer.send(5).await;
-    until("the commit offset is that of now", || async { before.is_some() && committed().await > before }).await;
+    until("/brokers shows the new commit offset", || async { before.is_some() && committed().await > before }).await;
 
-    // A second time it is somebody else's turn.
+    // The second round removes the leader that was elected in the first.
     for _ in 0..2 {
         let leader = agreed_leader(&[&running], 3).await;
         let removed = peer.remove_broker_id(&running.admin, "g", leader).await?;
@@ -163,7 +172,7 @@ async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container
     let dirs: [TempDir; 3] = [tempfile::tempdir()?, tempfile::tempdir()?, tempfile::tempdir()?];
     let brokers = [free_port(), free_port(), free_port()];
     let own_ports = [(free_port(), free_port()), (free_port(), free_port()), (free_port(), free_port())];
-    // The NameServer of a fourth container never stops.
+    // The NameServer runs in a fourth container, which stays up for the whole test.
     let namesrv = Running::start("").await?;
     let tables: Vec<String> =
         (0..3).map(|index| member_tables("g", &brokers, dirs[index].path()).swap_remove(index)).collect();
@@ -178,20 +187,20 @@ async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container
     producer.send(20).await;
     for _ in 0..2 {
         let all: Vec<&Running> = containers.iter().flatten().collect();
-        // The vote of a new member that has not copied the log yet counts only with everybody's.
+        // Wait until every member has caught up. Before that, a new member's vote counts only in a unanimous election.
         for member_container in &all {
-            until("it has the log", || async {
+            until("the member has caught up", || async {
                 member_container.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
             })
             .await;
         }
         let leader = usize::try_from(agreed_leader(&all, 3).await)?;
-        until("one stream to each of the others", || async {
+        until("the container has one stream to each of the other two", || async {
             let metrics = all[0].page("/metrics").await;
             metrics.is_ok_and(|(_, body)| body.contains("mqcontainer_members_streams 2"))
         })
         .await;
-        let dir = containers[leader].take().ok_or("it is there")?.stop().await;
+        let dir = containers[leader].take().ok_or("the leader's container is not running")?.stop().await;
         producer.send(20).await;
         let others: Vec<&Running> = containers.iter().flatten().collect();
         agreed_leader(&others, 2).await;
@@ -206,7 +215,7 @@ async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container
     Ok(())
 }
 
-/// What docs/operations/backup.md says of a whole group's backup.
+/// Follows the procedure for restoring a whole group in `docs/operations/backup.md`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_is_restored_from_the_backup_of_one_member() -> Outcome<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);

@@ -1,4 +1,5 @@
-//! A broker that was moved to another container, while the file of the old one still has it: its old copy comes back and does not take the name.
+//! Duplicate masters: a broker was moved to another container, but the old container's configuration still lists it.
+//! When the stale copy starts again, it must not take over the broker name.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +14,7 @@ use tempfile::TempDir;
 use crate::container::clock::SkippingClock;
 use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, until};
 
-/// A container with broker `a` at this port, which registers at another container's NameServer.
+/// Starts a container with broker `a` on `port`. The broker registers with another container's NameServer.
 async fn start_master(port: u16, namesrv: &str) -> Outcome<Running> {
     start_master_in(tempfile::tempdir()?, port, namesrv).await
 }
@@ -31,11 +32,11 @@ async fn start_master_with_clock(dir: TempDir, port: u16, namesrv: &str, clock: 
     Ok(running)
 }
 
-/// Another folder with the store that a container has now.
+/// Copies the current store of broker `a` in `dir` to a new temporary directory.
 async fn copy_store(dir: &Path) -> Outcome<TempDir> {
     let copy = tempfile::tempdir()?;
     let [from, to] = [dir, copy.path()].map(|dir| dir.join("a"));
-    // A broker that runs may rename a file which `cp` has just listed.
+    // The copy is retried, because a running broker may rename a file that `cp` has just listed.
     until("the store is copied", || async {
         let _absent = std::fs::remove_dir_all(&to);
         Command::new("cp").arg("-a").args([&from, &to]).status().unwrap().success()
@@ -44,7 +45,8 @@ async fn copy_store(dir: &Path) -> Outcome<TempDir> {
     Ok(copy)
 }
 
-/// Should two with equal logs have been running for as many seconds, the lower address counts.
+/// Returns two free ports in the order of their addresses. If two masters have equal commit logs and the same uptime in
+/// seconds, the lower address wins.
 fn ascending_ports() -> [u16; 2] {
     let mut ports = [free_port(), free_port()];
     ports.sort_by_key(u16::to_string);
@@ -55,7 +57,7 @@ async fn readyz(running: &Running) -> (u16, String) {
     running.page("/readyz").await.unwrap_or_default()
 }
 
-/// Whether clients find the master there.
+/// Returns whether the NameServer routes clients to the master at `address`.
 async fn is_routed_to(peer: &Peer, namesrv: &str, address: &str) -> bool {
     peer.route(namesrv, "TBW102").await.is_ok_and(|masters| masters == [("a".to_owned(), address.to_owned())])
 }
@@ -76,9 +78,9 @@ async fn a_duplicate_master_is_rejected_until_the_live_master_stops() -> Outcome
     assert!(peer.send(&second_address, "T", "to the wrong place").await.is_err());
     assert_eq!(readyz(&moved).await.0, 200);
 
-    // The first one goes: now this is where the broker has moved to.
+    // Once the first master stops, the second one counts as the broker's new location.
     moved.stop().await;
-    until("the second one serves what the first one had", || async {
+    until("the second master serves the messages of the first", || async {
         let is_routed = is_routed_to(&peer, &namesrv_container.namesrv, &second_address).await;
         is_routed && peer.pull(&second_address, "T", QueueOffset(0)).await.is_ok_and(|found| found == ["acknowledged"])
     })
@@ -95,12 +97,12 @@ async fn a_duplicate_master_on_a_restarted_name_server_yields_to_the_live_master
     let first_address = format!("127.0.0.1:{first}");
     let moved = start_master(first, &namesrv_container.namesrv).await?;
 
-    // The container of the NameServer starts again, and its file still has the broker.
+    // The NameServer's container restarts with a configuration that still lists the broker.
     let port: u16 = namesrv_container.namesrv.rsplit(':').next().ok_or("no port")?.parse()?;
     let (dir, own_ports) = (namesrv_container.stop().await, (free_port(), port));
     let text = configuration(dir.path(), own_ports.0, own_ports.1, &broker_table("a", second));
     let namesrv_container = Running::from_text(dir, &text, own_ports, |env| env).await?;
-    until("the old copy stays out", || async {
+    until("the stale master is rejected", || async {
         let (status, body) = readyz(&namesrv_container).await;
         status == 503 && body.contains(&first_address)
     })
@@ -123,14 +125,14 @@ async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_l
     let moved = start_master_in(copy_store(before.path()).await?, second, &namesrv_container.namesrv).await?;
     peer.send(&second_address, "T", "since").await?;
 
-    // Both hosts are without power, and the one with the old copy is faster.
+    // Both hosts lose power, and the one with the stale copy comes back first.
     let after = moved.stop().await;
     let old = start_master_in(before, first, &namesrv_container.namesrv).await?;
     assert!(is_routed_to(&peer, &namesrv_container.namesrv, &first_address).await);
     let moved = start_master_in(after, second, &namesrv_container.namesrv).await?;
     assert!(is_routed_to(&peer, &namesrv_container.namesrv, &second_address).await);
     assert_eq!(readyz(&moved).await.0, 200);
-    until("the old copy stays out", || async {
+    until("the stale master is rejected", || async {
         let (status, body) = readyz(&old).await;
         status == 503 && body.contains(&format!("{second_address} and has more in its log"))
     })
@@ -142,7 +144,8 @@ async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_l
     Ok(())
 }
 
-/// The broker moved hours ago, and its old copy comes back; or an operator has copied it somewhere, and it runs on where it was.
+/// This covers two cases: a stale copy starts hours after the broker was moved, or an operator starts a copy of the
+/// store elsewhere while the original keeps running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_running_master_is_never_replaced_by_a_stale_duplicate() -> Outcome<()> {
     let (peer, namesrv_container) = (Peer::new(), Running::start("").await?);
@@ -170,9 +173,9 @@ async fn a_long_running_master_is_never_replaced_by_a_stale_duplicate() -> Outco
         let state = older.container.supervisor().brokers().remove(0).state;
         matches!(state, State::Failed { restart_at: None, .. })
     };
-    assert!(is_rejected(), "what was sent since is at the other one only");
+    assert!(is_rejected(), "the duplicate must stay rejected, because only the original has the newer messages");
 
-    // The way out is that of the message.
+    // The operator follows the error message: stop the original, then copy its store.
     let dir = master.stop().await;
     assert!(is_rejected());
     older.stop().await;

@@ -1,4 +1,5 @@
-//! A queue whose messages had all expired before another broker began to copy the log, and goes on there.
+//! Queue offsets of a queue whose messages all expired before a slave began to replicate. They must continue where they
+//! left off, even if the slave's data is all that remains.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -8,14 +9,15 @@ use tempfile::TempDir;
 use crate::container::slaves::slave_table;
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, until};
 
-/// Small files whose messages expire at once.
+/// Configures small commit log files that expire immediately.
 const EXPIRE_AT_ONCE: &str =
     "mappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSize = \"64KiB\"\nfileReservedTime = \"0h\"\n";
 
-/// A master that has forty expired messages of a quiet queue behind it, and a slave that came later. Both are stopped.
+/// A stopped master and slave. The master had forty messages in the topic `quiet`, which expired before the slave first
+/// connected.
 struct StoppedPair {
     dir: TempDir,
-    /// Their configuration.
+    /// The `[[broker]]` tables of both brokers.
     tables: String,
     port: u16,
     address: String,
@@ -44,7 +46,7 @@ impl StoppedPair {
 
         let tables = format!("{master}{}{EXPIRE_AT_ONCE}", slave_table("a", 1, slave_port, dir.path()));
         let running = Running::start_in(dir, &tables, |env| env).await?;
-        until("the slave has the log", async || {
+        until("the slave has replicated the commit log", async || {
             let end = peer.offset(&slave, request::GET_MAX_OFFSET, "T").await;
             end.is_ok_and(|end| end == QueueOffset(60))
         })
@@ -53,12 +55,12 @@ impl StoppedPair {
         Ok(StoppedPair { dir, tables, port, address, peer })
     }
 
-    /// Starts these brokers; the master numbers the next message of the quiet queue.
+    /// Starts the brokers in `tables` and asserts that the next message in the topic `quiet` gets queue offset 40.
     async fn assert_offsets_continue(self, tables: &str) -> Outcome<()> {
         let running = Running::start_in(self.dir, tables, |env| env).await?;
         self.peer.disconnect(&self.address);
         let sent = std::cell::Cell::new(None);
-        until("the master takes messages", async || {
+        until("the master accepts messages", async || {
             sent.set(self.peer.send(&self.address, "quiet", "new").await.ok());
             sent.get().is_some()
         })

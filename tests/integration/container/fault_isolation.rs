@@ -1,4 +1,4 @@
-//! What happens to one broker happens to no other and not to the process.
+//! Fault isolation: a failure of one broker affects neither the other brokers nor the process.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use crate::child::Child;
 use crate::container::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, java_conf, until};
 
-/// The line of /readyz about one broker.
+/// Returns the status code of `/readyz` and its line for the broker `name`.
 async fn ready_line(running: &Running, name: &str) -> Outcome<(u16, String)> {
     let (status, body) = running.page("/readyz").await?;
     let line = body.lines().find(|line| line.starts_with(&format!("DefaultCluster_{name}_0 ")));
     Ok((status, line.unwrap_or_default().to_owned()))
 }
 
-/// Until the container is not ready and says all of this about one broker.
+/// Waits until the container is not ready and the `/readyz` line of the broker `name` contains all `expected_parts`.
 async fn until_unready(running: &Running, name: &str, expected_parts: &[&str]) {
     until(&format!("{name} shows {expected_parts:?}"), || async {
         let line = ready_line(running, name).await;
@@ -48,14 +48,14 @@ async fn a_port_in_use_or_a_locked_store_does_not_affect_other_brokers() -> Outc
     let running = Running::start_in(dir, &tables, |env| env).await?;
     let peer = Peer::new();
     peer.send(&format!("127.0.0.1:{a}"), "T", "served").await?;
-    // They are started again and again, so each may be starting just now.
+    // Failed brokers are restarted repeatedly, so a single check might catch one in the starting state.
     until_unready(&running, "b", &[" failed: ", &(b - 2).to_string(), "next start in"]).await;
     until_unready(&running, "c", &[" failed: ", "lock"]).await;
     assert_eq!(running.page("/livez").await?.0, 200);
     // Only brokers that serve are registered.
     assert_eq!(peer.route(&running.namesrv, "TBW102").await?.len(), 1);
 
-    // What is mended outside heals by itself.
+    // Once the external causes are gone, the brokers recover without intervention.
     drop((occupied_port, held_lock));
     until_serving(&running, "b").await;
     until_serving(&running, "c").await;
@@ -83,13 +83,13 @@ async fn a_failed_fsync_restarts_only_the_affected_broker() -> Outcome<()> {
 
     faults.syncs_fail.store(true, Ordering::SeqCst);
     assert!(peer.send(&a, "T", "lost or not, but not acknowledged").await.is_err());
-    until("the failure shows", || async {
+    until("/readyz reports the failure", || async {
         ready_line(&running, "a")
             .await
             .is_ok_and(|(status, line)| status == 503 && line.contains("injected by the test"))
     })
     .await;
-    until("it is unregistered", || async {
+    until("the failed broker is unregistered", || async {
         peer.route(&running.namesrv, "TBW102").await.is_ok_and(|masters| masters.len() == 1)
     })
     .await;
@@ -102,8 +102,11 @@ async fn a_failed_fsync_restarts_only_the_affected_broker() -> Outcome<()> {
     assert_eq!(stored.first().map(String::as_str), Some("before"));
     let config = peer.call(&a, config_command(request::GET_BROKER_CONFIG, "")).await?;
     let config = String::from_utf8(config.body.to_bytes().to_vec())?;
-    assert!(config.contains("\nfileReservedTime=71\n"), "what an operator has changed stays: {config}");
-    until("it is registered again", || async {
+    assert!(
+        config.contains("\nfileReservedTime=71\n"),
+        "a runtime configuration change must survive the restart: {config}"
+    );
+    until("the broker is registered again", || async {
         peer.route(&running.namesrv, "TBW102").await.is_ok_and(|masters| masters.len() == 2)
     })
     .await;
@@ -123,7 +126,8 @@ async fn a_failed_fsync_restarts_only_the_affected_broker() -> Outcome<()> {
     Ok(())
 }
 
-/// Writes of one broker go wrong, which ends it and nobody else.
+/// Injects a write fault into one broker. Asserts that only this broker fails and that it restarts once the fault is
+/// cleared.
 async fn assert_broker_restarts_after(fault: fn(&Faults) -> &AtomicBool, expected_text: &str) -> Outcome<()> {
     let (a, b) = (free_port(), free_port());
     let dir = tempfile::tempdir()?;
@@ -137,7 +141,7 @@ async fn assert_broker_restarts_after(fault: fn(&Faults) -> &AtomicBool, expecte
 
     fault(&faults).store(true, Ordering::SeqCst);
     assert!(peer.send(&a, "T", "lost").await.is_err());
-    until("the fault shows", || async {
+    until("/readyz reports the fault", || async {
         ready_line(&running, "a").await.is_ok_and(|(status, line)| status == 503 && line.contains(expected_text))
     })
     .await;
@@ -155,7 +159,7 @@ async fn a_panic_restarts_only_the_affected_broker() -> Outcome<()> {
     assert_broker_restarts_after(|faults| &faults.writes_panic, "injected panic").await
 }
 
-/// The write is the owner's own, not a job's that reports.
+/// Here the broker's actor performs the failing write itself. The error is not reported by a background job.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_write_restarts_only_the_affected_broker() -> Outcome<()> {
     assert_broker_restarts_after(|faults| &faults.writes_fail, "injected by the test").await
@@ -172,15 +176,15 @@ async fn a_long_recovery_is_reported_and_does_not_block_other_brokers() -> Outco
     let running = Running::start_without_waiting(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     let peer = Peer::new();
     until_serving(&running, "b").await;
-    until("the other one hangs", || async { faults.blocked_calls() > 0 }).await;
+    until("the recovery of broker a is blocked on the disk", || async { faults.blocked_calls() > 0 }).await;
     let (status, line) = ready_line(&running, "a").await?;
     assert_eq!((status, line.as_str()), (503, "DefaultCluster_a_0 starting: loading queues and index"));
     assert_eq!(running.page("/livez").await?.0, 200);
 
-    // Clients that still know its address are told so.
+    // A client that still has the broker's address gets an error saying that the broker is starting.
     let refused = peer.send(&format!("127.0.0.1:{a}"), "T", "too early").await.unwrap_err().to_string();
     assert!(refused.starts_with("code 2: broker DefaultCluster_a_0 is starting"), "{refused}");
-    // Neither are other brokers kept waiting, nor administrators.
+    // The slow recovery delays neither other brokers nor admin requests.
     peer.send(&format!("127.0.0.1:{b}"), "T", "served").await?;
     let conf = running.file("c.conf");
     std::fs::write(&conf, java_conf("c", c, &running.file("store-c")))?;
@@ -193,7 +197,8 @@ async fn a_long_recovery_is_reported_and_does_not_block_other_brokers() -> Outco
     Ok(())
 }
 
-/// As many brokers as there are threads wait in a write. Without the thread in reserve nothing of the process answers then.
+/// As many brokers block in a write as there are worker threads. Without the spare worker, the whole process would stop
+/// responding.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_hung_disk_does_not_block_brokers_on_other_disks() -> Outcome<()> {
     let (ports, dir) = ([(); 4].map(|()| free_port()), tempfile::tempdir()?);
@@ -216,10 +221,10 @@ async fn a_hung_disk_does_not_block_brokers_on_other_disks() -> Outcome<()> {
     faults.set_stuck(true);
     let [a, b, c, d] = &brokers;
     let neighbour = async {
-        until("all three hang", || async { faults.blocked_calls() >= 3 }).await;
+        until("all three brokers are blocked on the disk", || async { faults.blocked_calls() >= 3 }).await;
         peer.send(d, "T", "served").await?;
         assert_eq!(peer.route(&running.namesrv, "TBW102").await?.len(), 4);
-        until("it is shown", || async {
+        until("/readyz reports the hung disk", || async {
             let line = ready_line(&running, "a").await;
             line.is_ok_and(|(status, line)| status == 503 && line.contains("disk probably hangs"))
         })
@@ -242,7 +247,7 @@ fn exit_codes_distinguish_success_startup_failure_and_bad_config() -> Outcome<()
     assert!(healthy.wait_until_ready()?.contains("1 of 1 brokers serve"));
     assert_eq!(healthy.stop()?.code(), Some(0));
 
-    // Not one broker starts: nobody would notice a process without brokers.
+    // If no broker starts, the process exits, because a process that kept running without brokers would go unnoticed.
     let port = free_port();
     let occupied_port = TcpListener::bind(("127.0.0.1", port))?;
     let mut failing = Child::start_with(&broker_table("a", port))?;

@@ -1,4 +1,4 @@
-//! A disk that misbehaves in one folder while it is told to.
+//! A `Disk` implementation that injects faults for the files under one directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,38 +8,38 @@ use std::sync::{Arc, Condvar, Mutex};
 use crate::support::DEADLINE;
 use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, LockGuard, OpenMode, SystemDisk, Volume};
 
-/// What the disk does wrong.
+/// Switches for the faults that `FaultyDisk` injects.
 #[derive(Default)]
 pub struct Faults {
-    /// Syncs fail.
+    /// Makes every fsync fail.
     pub syncs_fail: AtomicBool,
-    /// Files are not replaced.
+    /// Makes atomic file replacement fail.
     pub replaces_fail: AtomicBool,
-    /// Replacing a file takes a while.
+    /// Delays atomic file replacement by 300 ms.
     pub replaces_are_slow: AtomicBool,
-    /// Writes fail.
+    /// Makes writes fail.
     pub writes_fail: AtomicBool,
-    /// Writes panic.
+    /// Makes writes panic.
     pub writes_panic: AtomicBool,
-    /// There is no room left.
+    /// Makes the disk report that it is 99% full.
     pub is_full: AtomicBool,
-    /// Nothing is in memory.
+    /// Simulates a cold page cache: every cache-only read misses.
     pub is_cold: AtomicBool,
-    /// Locking, writing and syncing wait.
+    /// While true, lock, write and fsync calls block.
     stuck: Mutex<bool>,
     stuck_changed: Condvar,
-    /// How many do.
+    /// The number of calls that are currently blocked.
     blocked_calls: AtomicUsize,
 }
 
 impl Faults {
-    /// The disk hangs from now on, or no longer.
+    /// Makes lock, write and fsync calls block, or releases them.
     pub fn set_stuck(&self, stuck: bool) {
         *self.stuck.lock().unwrap() = stuck;
         self.stuck_changed.notify_all();
     }
 
-    /// Calls that hang.
+    /// Returns the number of calls that are currently blocked.
     pub fn blocked_calls(&self) -> usize {
         self.blocked_calls.load(Ordering::SeqCst)
     }
@@ -49,8 +49,8 @@ impl Faults {
         let waited = self.stuck_changed.wait_timeout_while(self.stuck.lock().unwrap(), DEADLINE, |stuck| *stuck);
         let timed_out = waited.unwrap().1.timed_out();
         self.blocked_calls.fetch_sub(1, Ordering::SeqCst);
-        // The test itself may be among those that wait for a thread.
-        assert!(!timed_out, "the disk was to hang for a moment");
+        // The wait has a timeout, because the test that would release the disk may itself be waiting for a free thread.
+        assert!(!timed_out, "the test did not release the hung disk before the deadline");
     }
 }
 
@@ -59,7 +59,7 @@ pub struct FaultyDisk {
     pub faults: Arc<Faults>,
 }
 
-/// The whole file system cannot be synced either when one folder's files cannot.
+/// A volume whose file-system-wide sync fails whenever the fsync of single files is set to fail.
 struct FaultyVolume {
     volume: Arc<dyn Volume>,
     faults: Arc<Faults>,
@@ -139,7 +139,7 @@ impl Disk for FaultyDisk {
         if full { Ok(DiskSpace { total: 100, available: 1 }) } else { SystemDisk.space(path) }
     }
 
-    /// The folder is a disk of its own.
+    /// Reports the faulty directory as a separate device.
     fn device(&self, path: &Path) -> io::Result<DeviceId> {
         if path.starts_with(&self.dir) { Ok(DeviceId(u64::MAX)) } else { SystemDisk.device(path) }
     }

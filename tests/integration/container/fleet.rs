@@ -1,5 +1,7 @@
-//! Three containers with three groups: each container has the master of one group and a slave of each other (Java:
-//! `ContainerIntegrationTestBase`), and a NameServer of its own process part that never stops.
+//! A test fleet of three containers and three broker groups, like Java's `ContainerIntegrationTestBase`.
+//!
+//! Each container has the master of one group and a slave of each of the other two. The NameServer runs in a fourth
+//! container, which stays up for the whole test.
 //!
 //! ```text
 //! container 0: g0-0  g2-1  g1-2
@@ -18,20 +20,21 @@ use tempfile::TempDir;
 
 use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, until};
 
-/// Containers, and groups.
+/// The number of containers, which is also the number of groups and of replicas in a group.
 pub const SIZE: usize = 3;
 
-/// As Java's integration tests set them, with shorter times, and a longer one for slaves that sync a table.
+/// The broker settings of Java's integration tests, with shorter intervals. Only `slaveTimeout` is longer, to give
+/// slaves time to replicate metadata.
 const GROUP_CONFIG: &str = "brokerClusterName = \"DefaultCluster\"\ntotalReplicas = 3\ninSyncReplicas = 2\nminInSyncReplicas = 1\n\
     enableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\nslaveReadEnable = true\nlockInStrictMode = true\n\
     brokerHeartbeatInterval = 200\nbrokerNotActiveTimeoutMillis = 5000\nsyncBrokerMemberGroupPeriod = 100\nslaveTimeout = 20000\n";
 
-/// How the brokers of a fleet differ from the usual.
+/// The broker settings that vary between tests.
 #[derive(Clone, Copy)]
 pub struct FleetSettings {
-    /// `enableAutoInSyncReplicas`.
+    /// The value of `enableAutoInSyncReplicas`.
     pub auto_in_sync: bool,
-    /// `enableRemoteEscape`.
+    /// The value of `enableRemoteEscape`.
     pub remote_escape: bool,
 }
 
@@ -93,13 +96,14 @@ impl Fleet {
         let tables: String = (0..SIZE).map(table).collect();
         let text = configuration(dir, self.ports[container].0, self.ports[container].1, &tables);
         let namesrv_setting = format!("[container]\nnamesrvAddr = \"{}\"", self.namesrv_container.namesrv);
-        // The NameServer is elsewhere: this container's own would not know the other two.
+        // Remove the `[namesrv]` table in favour of the shared NameServer. A NameServer in this container would not
+        // know the brokers of the other two.
         let (head, rest) = text.split_once("[namesrv]").unwrap_or((&text, ""));
         let rest = rest.split_once("[defaults]").map_or("", |(_, rest)| rest);
         format!("{head}[defaults]{rest}").replacen("[container]", &namesrv_setting, 1)
     }
 
-    /// The configuration of a broker as a file of Java's.
+    /// Writes a broker's configuration as a Java properties file and returns the path.
     pub fn conf(&self, group: usize, id: usize) -> Outcome<PathBuf> {
         let container = (group + id) % SIZE;
         let head = format!("brokerName = \"{}\"\n", group_name(group));
@@ -113,18 +117,18 @@ impl Fleet {
         Ok(file)
     }
 
-    /// A container that is not there starts, with the stores it had.
+    /// Starts a stopped container with its existing stores.
     pub async fn start_container(&mut self, container: usize) -> Outcome<()> {
-        let dir = self.stopped.remove(&container).ok_or("it is there")?;
+        let dir = self.stopped.remove(&container).ok_or("the container is already running")?;
         let running = Running::from_text(dir, &self.configs[container], self.ports[container], |env| env).await?;
         running.container.settled().await;
         self.containers[container] = Some(running);
         Ok(())
     }
 
-    /// A container stops.
+    /// Stops a container and keeps its stores for a later start.
     pub async fn stop_container(&mut self, container: usize) -> Outcome<()> {
-        let running = self.containers[container].take().ok_or("it is not there")?;
+        let running = self.containers[container].take().ok_or("the container is not running")?;
         self.stopped.insert(container, running.stop().await);
         Ok(())
     }
@@ -133,12 +137,12 @@ impl Fleet {
         self.containers[container].as_ref().unwrap()
     }
 
-    /// The address of a broker.
+    /// Returns the address of broker `id` in `group`.
     pub fn broker(&self, group: usize, id: usize) -> String {
         format!("127.0.0.1:{}", self.brokers[&(group, id)])
     }
 
-    /// The members of a group as the NameServer names them (901).
+    /// Returns the members of a group according to the NameServer (`GET_BROKER_MEMBER_GROUP`, 901).
     pub async fn members(&self, group: usize) -> Outcome<BTreeMap<i64, String>> {
         let mut command = Command { code: request::GET_BROKER_MEMBER_GROUP, ..Command::default() };
         command.ext.set("clusterName", "DefaultCluster");
@@ -155,7 +159,7 @@ impl Fleet {
         .await;
     }
 
-    /// Waits until the master of a group has so many slaves that have all of its log.
+    /// Waits until the group's master has exactly `slaves` in-sync slaves and no slave lags behind.
     pub async fn until_in_sync(&self, group: usize, slaves: i32) {
         until(&format!("{} has {slaves} slaves in sync", group_name(group)), || async {
             self.peer.ha_status(&self.broker(group, 0)).await.is_ok_and(|status| {
@@ -191,7 +195,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Whether a slave acts for its master, as the metrics of its container say.
+    /// Returns whether a slave is the acting master, according to its container's metrics.
     pub async fn is_acting_master(&self, group: usize, id: usize) -> Outcome<bool> {
         let (_, metrics) = self.container((group + id) % SIZE).page("/metrics").await?;
         let (node, broker) = (format!("node_id=\"{}\"", group_name(group)), format!("broker_id=\"{id}\""));
@@ -200,7 +204,7 @@ impl Fleet {
         Ok(metrics.lines().find(is_match).ok_or("no such slave")?.ends_with(" 1"))
     }
 
-    /// The store of a broker whose container was taken away.
+    /// Returns the store directory of a broker whose container is stopped.
     pub fn store(&self, group: usize, id: usize) -> PathBuf {
         self.stopped[&((group + id) % SIZE)].path().join(format!("{}-{id}", group_name(group)))
     }
@@ -216,12 +220,13 @@ impl Fleet {
     }
 }
 
-/// The name of a group.
+/// Returns the broker name of a group.
 pub fn group_name(group: usize) -> String {
     format!("g{group}")
 }
 
-/// The answer's `offset` field to a question about a queue 0.
+/// Sends the offset query `code` for queue 0. Returns the `offset` field of the response, or `None` if the response
+/// code is not `SUCCESS`.
 pub async fn query_offset(peer: &Peer, broker: &str, code: i32, topic: &str, group: &str) -> Outcome<Option<i64>> {
     let mut command = Command { code, ..Command::default() };
     for (key, value) in [("topic", topic), ("queueId", "0"), ("consumerGroup", group)] {
@@ -234,7 +239,7 @@ pub async fn query_offset(peer: &Peer, broker: &str, code: i32, topic: &str, gro
     }
 }
 
-/// Commits the offset of a group in a queue 0.
+/// Commits a consumer group's offset for queue 0.
 pub async fn commit_offset(peer: &Peer, broker: &str, topic: &str, group: &str, offset: i64) -> Outcome<()> {
     let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
     let offset = offset.to_string();

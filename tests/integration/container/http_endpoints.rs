@@ -1,4 +1,4 @@
-//! What the HTTP endpoint shows.
+//! Responses of the HTTP endpoints `/livez`, `/readyz`, `/brokers` and `/metrics`.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,12 @@ async fn endpoints_report_a_healthy_container() -> Outcome<()> {
     assert_eq!((status, ready), (200, expected));
     let (status, brokers) = running.page("/brokers").await?;
     let brokers: serde_json::Value = serde_json::from_str(&brokers)?;
-    let states: Vec<_> =
-        brokers["brokers"].as_array().ok_or("no list")?.iter().map(|broker| broker["state"].as_str()).collect();
+    let states: Vec<_> = brokers["brokers"]
+        .as_array()
+        .ok_or("/brokers has no list of brokers")?
+        .iter()
+        .map(|broker| broker["state"].as_str())
+        .collect();
     assert_eq!((status, states), (200, vec![Some("serving"), Some("serving")]));
     assert_eq!(running.page("/nothing").await?.0, 404);
     running.stop().await;
@@ -41,8 +45,7 @@ async fn metrics_of_brokers_of_one_process_do_not_collide() -> Outcome<()> {
         .collect();
     let labels = |name| {
         format!(
-            "rocketmq_messages_in_total{{cluster=\"DefaultCluster\",node_type=\"broker\",node_id=\"{name}\",broker_id=\"0\",\
-             broker_role=\"ASYNC_MASTER\",topic=\"T\",message_type=\"normal\",is_system=\"false\"}}"
+            "rocketmq_messages_in_total{{cluster=\"DefaultCluster\",node_type=\"broker\",node_id=\"{name}\",broker_id=\"0\",broker_role=\"ASYNC_MASTER\",topic=\"T\",message_type=\"normal\",is_system=\"false\"}}"
         )
     };
     assert_eq!(stored, [format!("{} 3", labels("a")), format!("{} 5", labels("b"))]);
@@ -50,7 +53,7 @@ async fn metrics_of_brokers_of_one_process_do_not_collide() -> Outcome<()> {
     let samples: Vec<&str> = metrics.lines().filter(|line| !line.starts_with('#')).collect();
     let series: BTreeSet<&str> =
         samples.iter().filter_map(|line| line.rsplit_once(' ')).map(|(series, _)| series).collect();
-    assert_eq!(series.len(), samples.len(), "no series is there twice");
+    assert_eq!(series.len(), samples.len(), "no series may appear twice");
     let latency = samples.iter().find(|line| {
         line.starts_with("rocketmq_rpc_latency_milliseconds_count")
             && line.contains("node_id=\"b\"")

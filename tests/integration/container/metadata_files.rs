@@ -1,4 +1,5 @@
-//! Topics, groups and positions of a broker whose files were lost, cut or saved by an editor.
+//! Recovery of topics, subscription groups and consumer offsets from metadata files that were lost, truncated or saved
+//! by a text editor.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +19,8 @@ fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
     command
 }
 
-/// Makes a topic with a message in its second queue, a group and a position, all with this number.
+/// Creates the topic `t<number>` with a message in its second queue, the group `g<number>`, and a consumer offset for
+/// that queue.
 async fn create_metadata(peer: &Peer, broker: &str, number: usize) -> Outcome<()> {
     let (topic, group) = (format!("t{number}"), format!("g{number}"));
     let queues = [("readQueueNums", "2"), ("writeQueueNums", "2"), ("perm", "6"), ("topicFilterType", "SINGLE_TAG")];
@@ -34,7 +36,8 @@ async fn create_metadata(peer: &Peer, broker: &str, number: usize) -> Outcome<()
     Ok(())
 }
 
-/// Whether topic, group and position of that number are known.
+/// Returns whether the broker has the topic, the group and the consumer offset that `create_metadata` made for
+/// `number`.
 async fn has_metadata(peer: &Peer, broker: &str, number: usize) -> [bool; 3] {
     let (topic, group) = (format!("t{number}"), format!("g{number}"));
     let offset_fields = [("consumerGroup", group.as_str()), ("topic", &topic), ("queueId", "1")];
@@ -46,7 +49,7 @@ async fn has_metadata(peer: &Peer, broker: &str, number: usize) -> [bool; 3] {
     let mut present = [false; 3];
     for (present, query) in present.iter_mut().zip(queries) {
         let is_offset_query = query.code == request::QUERY_CONSUMER_OFFSET;
-        // A group without a position is told to begin at 0.
+        // The query also succeeds, with offset 0, for a group without a stored offset, so the value must be checked.
         let is_expected = |response: Command| !is_offset_query || response.ext.get("offset") == Some("1");
         *present = peer.call(broker, query).await.is_ok_and(is_expected);
     }
@@ -60,7 +63,8 @@ struct CorruptionFixture {
     table: String,
     broker: String,
     peer: Peer,
-    /// The files as they were, and as they were before the newest topic, group and position.
+    /// The latest contents of `FILES`. `previous` has their contents from before the second topic, group and consumer
+    /// offset were created.
     intact: Vec<Vec<u8>>,
     previous: Vec<Vec<u8>>,
 }
@@ -81,7 +85,10 @@ impl CorruptionFixture {
         Ok(CorruptionFixture { dir: Some(dir), table, broker, peer, intact, previous })
     }
 
-    /// Starts with one file changed, and with or without the version before it: what is known of the newest, or why it does not start.
+    /// Starts the broker after applying `corrupt` to one file. If `has_backup` is set, the file's previous version is
+    /// present as its `.bak` file.
+    ///
+    /// `expected` is either the result of `has_metadata` for the newest entries or a part of the startup error.
     async fn check(
         &mut self,
         file: usize,
@@ -109,7 +116,7 @@ impl CorruptionFixture {
         match (actual, expected) {
             (Err(actual), Err(expected)) => assert!(actual.contains(expected), "{actual}"),
             (actual, expected) => {
-                assert_eq!(actual, expected.map_err(str::to_owned), "{}, older: {has_backup}", FILES[file])
+                assert_eq!(actual, expected.map_err(str::to_owned), "{}, with backup: {has_backup}", FILES[file])
             }
         }
         self.dir = Some(running.stop().await);
@@ -137,7 +144,7 @@ async fn corrupt_metadata_is_recovered_or_startup_names_the_file() -> Outcome<()
         store.check(file, wrong_schema, true, Ok(all_present)).await?;
         store.check(file, truncated, false, Err(name)).await?;
     }
-    // Nothing but its file tells how far a group was.
+    // Unlike topics and groups, consumer offsets can be recovered only from their own file or its backup.
     store.check(2, empty, false, Err("consumerOffset.json cannot be read (it is empty)")).await?;
     store.check(2, truncated, false, Err("consumerOffset.json cannot be read (it is no JSON")).await?;
     for corrupt in [truncated, |_: &[u8]| None] {
@@ -157,7 +164,8 @@ async fn consumer_offsets_use_the_java_file_name_when_lmq_is_enabled() -> Outcom
     assert!(config.join("lmqConsumerOffset.json").exists() && !config.join("consumerOffset.json").exists());
     let running = Running::start_in(dir, &table, |env| env).await?;
     assert_eq!(has_metadata(&peer, &broker, 1).await, [true; 3]);
-    // They are found after the key was taken away or is there again, whatever the other file held before.
+    // The offsets must be found each time `enableLmq` is switched off or on, whatever stale contents the other file
+    // had.
     let mut dir = running.stop().await;
     for number in 1..4 {
         let lines = if number % 2 == 1 { &broker_table("a", port) } else { &table };

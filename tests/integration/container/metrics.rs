@@ -1,4 +1,4 @@
-//! /metrics when it matters: consumers that are gone, copies, disks that hang or have to be read.
+//! The `/metrics` endpoint in difficult situations: disconnected consumers, replicas, hung disks and a cold page cache.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -18,7 +18,7 @@ use crate::container::faulty_disk::{Faults, FaultyDisk};
 use crate::container::slaves::{slave_table, until_metadata_synced};
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tables, send_command, until};
 
-/// The values of a series on a page, of whoever has these labels.
+/// Returns the values of all series of the metric `name` whose label text contains `labels`.
 fn series_values(exposition: &str, name: &str, labels: &str) -> Vec<f64> {
     let lines = exposition.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.rsplit_once("} "));
     lines
@@ -38,7 +38,7 @@ pub async fn until_metric_is(running: &Running, name: &str, labels: &str, expect
     .await;
 }
 
-/// A heartbeat of a consumer of `T`.
+/// Builds the heartbeat of a consumer in group `g` that subscribes to topic `T`.
 fn heartbeat(client: &str, version: i32) -> Command {
     let subscription = SubscriptionData { topic: "T".into(), sub_string: "*".into(), ..SubscriptionData::default() };
     let data =
@@ -74,7 +74,7 @@ async fn lag_is_reported_once_even_without_consumers_or_a_master() -> Outcome<()
         consumer.call(broker, heartbeat("c", 477)).await?;
     }
     let (lag, group) = ("rocketmq_consumer_lag_messages", "consumer_group=\"g\",topic=\"T\"");
-    until("the slave has all of the master", || async {
+    until("the slave has caught up with the master", || async {
         running.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
     })
     .await;
@@ -97,7 +97,7 @@ async fn lag_is_reported_once_even_without_consumers_or_a_master() -> Outcome<()
     Ok(())
 }
 
-/// After a restart nothing of the log is in memory.
+/// After a restart, none of the commit log is in the page cache, so message ages must be read from disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_latency_is_reported_after_a_restart_with_a_cold_cache() -> Outcome<()> {
     let (port, faults) = (free_port(), Arc::new(Faults::default()));
@@ -124,7 +124,8 @@ async fn lag_latency_is_reported_after_a_restart_with_a_cold_cache() -> Outcome<
         .await;
     }
     let name = "rocketmq_storage_message_reserve_time_milliseconds";
-    until("the age of the log", || async { !scrape_values(&running, name, "").await.is_empty() }).await;
+    until("the age of the commit log is reported", || async { !scrape_values(&running, name, "").await.is_empty() })
+        .await;
     running.stop().await;
     Ok(())
 }
@@ -181,12 +182,12 @@ async fn dledger_members_have_consistent_labels_and_are_up_while_there_is_a_lead
     };
     let lines: Vec<&str> =
         exposition.lines().filter(|line| line.starts_with("mqcontainer_replica_lag_bytes{")).collect();
-    let leader = lines.first().and_then(|line| label(line, "broker_id")).ok_or("nobody leads")?;
+    let leader = lines.first().and_then(|line| label(line, "broker_id")).ok_or("no leader reports replica lag")?;
     let mut members: BTreeSet<String> = lines.iter().filter_map(|line| label(line, "replica")).collect();
     assert!(members.insert(leader.clone()), "{lines:?}");
     assert_eq!(members, ["0", "1", "2"].map(str::to_owned).into());
 
-    // One is left: it takes no message, and nobody else does.
+    // Only one member remains. Without a quorum, the group cannot accept messages.
     let peer = Peer::new();
     for member in (0..3).filter(|member| leader != member.to_string()) {
         assert_eq!(peer.remove_broker_id(&running.admin, "d", member).await?.code, 0);
@@ -197,9 +198,10 @@ async fn dledger_members_have_consistent_labels_and_are_up_while_there_is_a_lead
     Ok(())
 }
 
-/// Head and body of the answer to a question with these lines.
+/// Requests `/metrics` with the given header lines. Returns the response's headers in lower case, and its body.
 async fn get_metrics(running: &Running, request_headers: &str) -> Outcome<(String, Vec<u8>)> {
-    let mut stream = TcpStream::connect(running.container.http_address().ok_or("there is no [http]")?).await?;
+    let mut stream =
+        TcpStream::connect(running.container.http_address().ok_or("the container has no HTTP endpoint")?).await?;
     stream.write_all(format!("GET /metrics HTTP/1.0\r\n{request_headers}\r\n").as_bytes()).await?;
     let mut response = Vec::new();
     stream.read_to_end(&mut response).await?;
@@ -215,7 +217,9 @@ async fn metrics_honour_the_accept_and_accept_encoding_headers() -> Outcome<()> 
     let (headers, body) = get_metrics(&running, "").await?;
     assert!(headers.contains("text/plain; version=0.0.4") && !headers.contains("gzip"), "{headers}");
     assert!(!String::from_utf8(body)?.contains("# EOF"));
-    let accept_headers = "Accept: application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2\r\nAccept-Encoding: gzip\r\n";
+    let accept_headers = "Accept: \
+         application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2\r\nAccept-Encoding: \
+         gzip\r\n";
     let (headers, body) = get_metrics(&running, accept_headers).await?;
     assert!(
         headers.contains("application/openmetrics-text; version=1.0.0") && headers.contains("content-encoding: gzip"),
@@ -233,7 +237,7 @@ async fn metrics_honour_the_accept_and_accept_encoding_headers() -> Outcome<()> 
         assert!(exposition.contains(&format!("\n{line}")), "{line}");
     }
 
-    // Clients that are newer than the broker have one name, whatever their versions.
+    // All client versions that are newer than the broker share one `version` label value.
     let (peers, broker) = ([Peer::new(), Peer::new()], format!("127.0.0.1:{port}"));
     for (peer, version) in peers.iter().zip([99_999, 123_456]) {
         peer.call(&broker, heartbeat("c", version)).await?;

@@ -1,4 +1,4 @@
-//! A container as operators and neighbours see it: real ports, real files, everything in one process.
+//! Tests of a container as operators and peers see it, with real ports and real files, all in one process.
 
 mod acting_master;
 mod admin;

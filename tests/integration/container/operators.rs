@@ -1,4 +1,5 @@
-//! What operators do to brokers and their files while an application works: it may wait, but nothing it was told is stored gets lost or out of sight.
+//! Operator actions on brokers and their files while an application is running. The application may have to wait, but
+//! no acknowledged message may be lost or become unreachable.
 
 use std::fs;
 use std::path::Path;
@@ -10,9 +11,10 @@ use crate::application::Application;
 use crate::child::Child;
 use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, java_conf, member_tables, until};
 
-/// A container whose file an operator edits. It registers at a NameServer elsewhere.
+/// A container whose configuration file an operator edits between runs. Its brokers register with an external
+/// NameServer.
 struct Host {
-    /// None while it runs.
+    /// The container's directory, or `None` while the container is running and owns it.
     dir: Option<TempDir>,
     own_ports: (u16, u16),
 }
@@ -27,7 +29,7 @@ impl Host {
     }
 
     async fn start(&mut self) -> Outcome<Running> {
-        let dir = self.dir.take().ok_or("it runs")?;
+        let dir = self.dir.take().ok_or("the container is already running")?;
         let text = fs::read_to_string(dir.path().join("container.toml"))?;
         let running = Running::from_text(dir, &text, self.own_ports, |env| env).await?;
         running.container.settled().await;
@@ -38,9 +40,9 @@ impl Host {
         self.dir = Some(running.stop().await);
     }
 
-    /// Writes something else in the place of these words, which must be there.
+    /// Replaces the first occurrence of `from` in the configuration file with `to`. Panics if there is none.
     fn edit(&self, from: &str, to: &str) -> Outcome<()> {
-        let file = self.dir.as_ref().ok_or("it runs")?.path().join("container.toml");
+        let file = self.dir.as_ref().ok_or("the container must be stopped first")?.path().join("container.toml");
         let text = fs::read_to_string(&file)?;
         assert!(text.contains(from), "{text}");
         Ok(fs::write(file, text.replacen(from, to, 1))?)
@@ -61,18 +63,18 @@ async fn no_message_is_lost_when_brokers_are_added_moved_and_restarted() -> Outc
     let mut application = Application::start(&namesrv.namesrv, &["moves"]);
     application.wait_for_acks("moves", 50).await;
 
-    // One is added. Its line goes into the file as the answer says.
+    // Add a broker, then put its `include` line into the configuration file, as the response's remark advises.
     let conf = first.file("added.conf");
     fs::write(&conf, java_conf("added", free_port(), &first.file("store-of-added")))?;
     let remark = peer.add_broker(&first.admin, &conf).await?.remark.unwrap_or_default();
     let (_, line) = remark.split_once("with the line ").ok_or(remark.clone())?;
-    let (line, file) = line.split_once(" to ").ok_or("no file")?;
+    let (line, file) = line.split_once(" to ").ok_or("the remark names no file")?;
     let text = fs::read_to_string(file)?;
     fs::write(file, format!("{text}\n[[broker]]\n{line}\n"))?;
     application.add_producers("added");
     application.wait_for_acks("added", 50).await;
 
-    // The other one moves, and its folder and its table stay behind.
+    // Move the first broker to the other container. Its store directory and its `[[broker]]` table stay behind.
     assert_eq!(peer.remove_broker(&first.admin, "moves").await?.code, 0);
     copy_dir(&first.file("moves"), &second.file("moves"))?;
     let (port, conf) = (free_port(), second.file("moves.conf"));
@@ -97,20 +99,20 @@ async fn no_message_is_lost_when_brokers_are_added_moved_and_restarted() -> Outc
 const MASTER: &str = "brokerRole = \"ASYNC_MASTER\"\nbrokerId = 0\n";
 const SLAVE: &str = "brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\n";
 
-/// Back again, too: each has then followed the other one.
+/// The roles are swapped twice, so that each broker has replicated from the other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_and_its_slave_swap_roles_by_configuration() -> Outcome<()> {
     let namesrv = Running::start("").await?;
     let port = free_port();
     let address = format!("127.0.0.1:{port}");
     let mut master = Host::new(&namesrv.namesrv, &(broker_table("a", free_port()) + MASTER))?;
-    // After two changes it is the slave again.
+    // After the two swaps, this broker is the slave again.
     let mut slave = Host::new(&namesrv.namesrv, &(broker_table("a", port) + SLAVE))?;
     let (mut running_master, mut running_slave) = (master.start().await?, slave.start().await?);
     let application = Application::start(&namesrv.namesrv, &["a"]);
     for _ in 0..2 {
         application.wait_for_acks("a", 100).await;
-        until("the slave follows", || async {
+        until("the slave has caught up", || async {
             running_slave.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
         })
         .await;
@@ -135,7 +137,7 @@ async fn a_graceful_shutdown_does_not_warn_about_lost_leadership() -> Outcome<()
     let (log, leader) = (dir.path().join("log"), format!("127.0.0.1:{port}"));
     let member = member_tables("d", &[port], dir.path()).concat();
     let child = Child::start_with(&format!("{member}[container.log]\nfile = {log:?}\n"))?;
-    until("it leads", || async { peer.send(&leader, "T", "m").await.is_ok() }).await;
+    until("the member is the leader", || async { peer.send(&leader, "T", "m").await.is_ok() }).await;
     assert!(child.stop()?.success());
     let warnings = fs::read_to_string(log)?;
     assert!(!warnings.contains("leads no more"), "{warnings}");

@@ -1,4 +1,4 @@
-//! Those who pop, on real sockets: many polls beside an ack, and a consumer that does not read.
+//! POP consumption over real sockets: acks on a connection that is full of long polls, and consumers that stop reading.
 
 use bytes::BytesMut;
 use mqcontainer::protocol::codes::{request, response};
@@ -17,7 +17,7 @@ use crate::support::{
     until,
 };
 
-/// A consumer that reads only when it is told to.
+/// A consumer connection that reads from its socket only when the test asks it to.
 struct Consumer(TcpStream, BytesMut);
 
 impl Consumer {
@@ -40,7 +40,8 @@ impl Consumer {
         }
     }
 
-    /// The next success. No poll may have run out of time before it.
+    /// Returns the next successful response. Only `POLLING_FULL` responses may precede it; a poll that timed out fails
+    /// the test.
     async fn next_success(&mut self) -> Outcome<Command> {
         loop {
             match self.next_response().await? {
@@ -60,7 +61,7 @@ async fn start() -> Outcome<(Running, Peer, String)> {
     Ok((running, peer, broker))
 }
 
-/// A long poll for one message.
+/// Builds a long-polling POP request for one message.
 fn pop(topic: &str, consumer_group: &str) -> Command {
     let mut command = Command { code: request::POP_MESSAGE, ..Command::default() };
     let long_poll = PopRequest { invisible_time: 600_000, poll_time: 120_000, ..PopRequest::default() };
@@ -69,7 +70,7 @@ fn pop(topic: &str, consumer_group: &str) -> Command {
     command
 }
 
-/// As of a Proxy that has one connection for all its consumers.
+/// This happens with a Proxy that uses one broker connection for all its consumers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ack_is_served_when_polls_exceed_the_connection_limit() -> Outcome<()> {
     let (running, peer, broker) = start().await?;
@@ -108,7 +109,7 @@ async fn an_ack_is_served_when_polls_exceed_the_connection_limit() -> Outcome<()
         let mut view = Command { code: request::VIEW_BROKER_STATS_DATA, ..Command::default() };
         view.ext.set("statsName", name);
         view.ext.set("statsKey", key);
-        assert_eq!(peer.ask(&broker, view).await?.code, response::SUCCESS, "{name} has counted nothing");
+        assert_eq!(peer.ask(&broker, view).await?.code, response::SUCCESS, "the broker has no statistics for {name}");
     }
     drop(proxy);
     running.stop().await;
@@ -117,7 +118,7 @@ async fn an_ack_is_served_when_polls_exceed_the_connection_limit() -> Outcome<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_that_stops_reading_leaves_messages_to_other_consumers() -> Outcome<()> {
-    // Of 1 MiB each: half of them are more than the kernel holds.
+    // Each message is 1 MiB, so half of them already exceed the kernel's socket buffers.
     const MESSAGES: usize = 32;
     let (running, peer, broker) = start().await?;
     let mut slow = Consumer::connect(&broker).await?;
@@ -130,7 +131,7 @@ async fn a_consumer_that_stops_reading_leaves_messages_to_other_consumers() -> O
     for _ in 0..MESSAGES / 2 {
         peer.call(&broker, pop("T", "g")).await?;
     }
-    // When it reads again it gets the rest.
+    // When the slow consumer resumes reading, it receives the remaining messages.
     for _ in 0..MESSAGES / 2 {
         assert!(slow.next_success().await?.body.len() > 1 << 20);
     }
@@ -169,7 +170,7 @@ async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> Outco
     for (topic, kind) in [("large", "NORMAL"), ("T", "NORMAL"), ("chat", "LITE")] {
         peer.call(&broker, create_topic_command(topic, kind, 1)).await?;
     }
-    // More than the kernel takes of a response.
+    // A response with this message does not fit into the kernel's socket buffers.
     peer.send(&broker, "large", &"x".repeat(10 << 20)).await?;
     peer.send(&broker, "T", "m").await?;
     peer.call(&broker, send_command("chat", Some("__LITE_TOPIC\u{1}room"), "m".into())).await?;
@@ -195,13 +196,14 @@ async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> Outco
     lite_pop.ext.set("maxMsgNum", 1);
     let mut consumer = Consumer::connect(&broker).await?;
     consumer.write_requests(&lite_pop, 1).await?;
-    // A notification carries no message, and is served after the polls of its group that came before it.
+    // A notification response carries no message, so it needs no outbound budget. It is served after the earlier polls
+    // of its group.
     for code in [request::POP_MESSAGE, request::PEEK_MESSAGE, request::NOTIFICATION] {
         consumer.write_requests(&Command { code, ..pop("T", "g") }, 1).await?;
     }
     assert_eq!(consumer.next_success().await?.ext.get("hasMsg"), Some("true"));
     drop(stalled);
-    // The peek may have given up by now.
+    // The peek may have timed out by now, so only the two pops are sure to return a message.
     for _ in ["lite pop", "pop"] {
         while consumer.next_response().await?.body.is_empty() {}
     }
@@ -209,7 +211,7 @@ async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> Outco
     let is_released = |(_, metrics): (u16, String)| {
         metrics.lines().any(|line| line.starts_with("mqcontainer_outbound_bytes") && line.ends_with(" 0"))
     };
-    until("no bytes are held", || async { running.page("/metrics").await.is_ok_and(is_released) }).await;
+    until("all outbound bytes are released", || async { running.page("/metrics").await.is_ok_and(is_released) }).await;
     running.stop().await;
     Ok(())
 }

@@ -1,8 +1,9 @@
-//! A group whose slaves act as master, beside each other.
+//! The pre-online phase of a group with `enableSlaveActingMaster` whose master and slave share a container.
 
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, until};
 
-/// Master and slave join through each other, in whichever order they start, and only then they are registered.
+/// The master and the slave depend on each other to complete the pre-online phase. They must do so in either start
+/// order, and they register only afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_in_one_container_completes_pre_online_and_registers() -> Outcome<()> {
     let (master, slave) = (free_port(), free_port());
@@ -15,8 +16,11 @@ async fn a_group_in_one_container_completes_pre_online_and_registers() -> Outcom
         + acting
         + &format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\nstorePathRootDir = \"{store}\"\n");
     let running = Running::start_in(dir, &tables, |env| env).await?;
-    until("both serve", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) }).await;
-    until("both are registered", || async {
+    until("both brokers are serving", || async {
+        running.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+    })
+    .await;
+    until("both brokers are registered", || async {
         let route = Peer::new().route_data(&running.namesrv, "TBW102").await;
         route.is_ok_and(|route| route.broker_datas.first().is_some_and(|group| group.broker_addrs.len() == 2))
     })

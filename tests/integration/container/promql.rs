@@ -1,21 +1,22 @@
-//! As much of PromQL as examples/prometheus/alerts.yml and docs/operations/monitoring.md need, over scrapes and the time between them.
+//! A minimal PromQL evaluator over a history of scrapes. It supports only what `examples/prometheus/alerts.yml` and
+//! `docs/operations/monitoring.md` use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Values by name and labels.
+/// Sample values, keyed by metric name and label text.
 type Samples = BTreeMap<(String, String), f64>;
 
-/// What was scraped, and when. Time passes only when a test says so.
+/// The scraped samples over time. Time is simulated and advances only through `advance_minutes`.
 #[derive(Default)]
 pub struct ScrapeHistory {
     minute: u64,
-    /// The first and the last value that each series had in a minute.
+    /// The first and the last value of each series within each minute.
     minutes: BTreeMap<u64, [Samples; 2]>,
     latest: Samples,
 }
 
 impl ScrapeHistory {
-    /// One more scrape; none when nobody answered.
+    /// Records a scrape. `text` is `None` if the target did not respond.
     pub fn record_scrape(&mut self, text: Option<String>) {
         let up = (("up".to_owned(), "job=\"mqcontainer\"".to_owned()), if text.is_some() { 1.0 } else { 0.0 });
         let text = text.unwrap_or_default();
@@ -36,7 +37,7 @@ impl ScrapeHistory {
         self.minute += minutes;
     }
 
-    /// The labels of all series for which a rule holds.
+    /// Returns the labels of all series for which the rule named `alert` fires.
     pub fn alerts(&self, alert: &str) -> BTreeSet<String> {
         let rules = include_str!("../../../examples/prometheus/alerts.yml");
         let (_, rule) = rules.split_once(&format!("alert: {alert}\n")).unwrap();
@@ -68,7 +69,8 @@ impl ScrapeHistory {
             .collect()
     }
 
-    /// By labels: `name{label="value"}`, a function of `name[10m]`, or `max by (label) (...)` and `sum` of one of these.
+    /// Evaluates an expression and returns its values by label text. The supported forms are `name{label="value"}`, a
+    /// function of `name[10m]`, and `max by (label) (...)` or `sum by (label) (...)` of one of these.
     fn evaluate(&self, expression: &str) -> BTreeMap<String, f64> {
         let aggregate =
             expression.split_once(" by (").and_then(|(operator, rest)| Some((operator, rest.split_once(") (")?)));
@@ -91,11 +93,11 @@ impl ScrapeHistory {
             "delta" | "increase" => {
                 last.into_iter().map(|(labels, now)| (labels.clone(), now - first[&labels])).collect()
             }
-            _ => panic!("{function} is not known here"),
+            _ => panic!("the PromQL function {function} is not supported"),
         }
     }
 
-    /// The first and the last values in the time before now.
+    /// Returns the first and the last value of each series within a range, such as `10m` or `1d`, that ends now.
     fn samples_in_range(&self, range: &str) -> [Samples; 2] {
         let (number, unit) = range.split_at(range.len() - 1);
         let minutes = number.parse::<u64>().unwrap() * if unit == "d" { 24 * 60 } else { 1 };
@@ -128,7 +130,7 @@ fn broker_gone_fires_for_one_day() {
     history.record_scrape(Some(up(0, "ASYNC_MASTER") + &up(1, "SLAVE")));
     let mut alerts_after = |minutes: u64| {
         history.advance_minutes(minutes);
-        // The other one is there, with another role.
+        // Broker 1 is gone. Broker 0 is still there with a different role label, which must not raise the alert.
         history.record_scrape(Some(up(0, "SYNC_MASTER")));
         history.alerts("BrokerGone").into_iter().collect::<Vec<_>>()
     };
@@ -139,11 +141,14 @@ fn broker_gone_fires_for_one_day() {
     assert!(alerts_after(60).is_empty());
 }
 
-/// While a master is away each of its slaves tells the lag.
+/// While a master is down, each of its slaves reports the same consumer lag.
 #[test]
 fn lag_reported_by_two_slaves_counts_once() {
     let lag_lines = ["a\",broker_id=\"1", "a\",broker_id=\"2", "b\",broker_id=\"0"].map(|broker| {
-        format!("rocketmq_consumer_lag_messages{{cluster=\"c\",node_id=\"{broker}\",consumer_group=\"g\",topic=\"T\"}} 2000\n")
+        format!(
+            "rocketmq_consumer_lag_messages{{cluster=\"c\",node_id=\"{broker}\",consumer_group=\"g\",topic=\"T\"}} \
+             2000\n"
+        )
     });
     let mut history = ScrapeHistory::default();
     history.record_scrape(Some(lag_lines.concat()));

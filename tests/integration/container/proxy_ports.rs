@@ -1,4 +1,4 @@
-//! The Proxy's ports: TLS and plaintext, and remoting through one address.
+//! The Proxy's ports: TLS and plaintext connections, and remoting requests that reach all brokers through one address.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ use crate::support::{
     send_command, until,
 };
 
-/// Brokers `a` and `b`, which both have the topic `wide`; `narrow` is on `b`.
+/// A Proxy with the brokers `a` and `b`. Both have the topic `wide`, and only `b` has the topic `narrow`.
 struct ProxyFixture {
     running: Running,
     peer: Peer,
@@ -36,12 +36,15 @@ impl ProxyFixture {
         for (broker, topic, count) in [(&a, "wide", 1), (&b, "wide", 2), (&b, "narrow", 1)] {
             peer.call(broker, create_topic_command(topic, "NORMAL", 1)).await?;
             let route = || peer.route(&running.namesrv, topic);
-            until("a route", || async { route().await.is_ok_and(|masters| masters.len() == count) }).await;
+            until("the topic's route lists its brokers", || async {
+                route().await.is_ok_and(|masters| masters.len() == count)
+            })
+            .await;
         }
         Ok(ProxyFixture { running, peer, brokers: [a, b], grpc, remoting })
     }
 
-    /// The consumers of the group `g` as this server knows them.
+    /// Returns the consumer list of group `g` that `server` reports, as text.
     async fn consumers(&self, server: &str) -> String {
         let query = command(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
         String::from_utf8_lossy(&self.peer.ask(server, query).await.unwrap().body.to_bytes()).into_owned()
@@ -63,7 +66,7 @@ fn send_to(broker: &str, body: &str) -> Command {
 trait Socket: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
-/// Writes all requests, and only then reads the answers.
+/// Writes all requests, and only then reads the responses.
 async fn exchange(socket: &mut dyn Socket, requests: &[Command]) -> Outcome<Vec<Command>> {
     let (mut bytes, mut responses) = (BytesMut::new(), Vec::new());
     requests.iter().for_each(|request| frame::encode(request, &mut bytes));
@@ -107,7 +110,7 @@ async fn both_ports_accept_tls_and_plaintext_according_to_the_mode() -> Outcome<
     for (mode, plain, encrypted) in [("permissive", true, true), ("enforcing", false, true), ("disabled", true, false)]
     {
         let proxy = ProxyFixture::start(&format!("{}tls.mode = \"{mode}\"", certificate.config_lines)).await?;
-        // Who says nothing holds up neither the others nor the stop.
+        // Connections that never send anything must delay neither other clients nor the shutdown.
         let _silent = (connect(&proxy.grpc, None).await?, connect(&proxy.remoting, None).await?);
         for (tls, is_accepted) in [(None, plain), (Some(&certificate), encrypted)] {
             assert_eq!(speaks_http2(&proxy.grpc, tls).await, is_accepted, "{mode}");
@@ -126,7 +129,7 @@ async fn a_renewed_certificate_is_served_and_open_connections_survive() -> Outco
     let proxy = ProxyFixture::start(&format!("{}tlsCertWatchIntervalMs = 20", old.config_lines)).await?;
     let mut open = connect(&proxy.remoting, Some(&old)).await?;
     let new = TestCertificate::new(dir.path())?;
-    until("the new certificate", || speaks_http2(&proxy.grpc, Some(&new))).await;
+    until("the new certificate is served", || speaks_http2(&proxy.grpc, Some(&new))).await;
     assert!(!speaks_http2(&proxy.grpc, Some(&old)).await);
     assert_eq!(exchange(&mut open, &[send_to("a", "still")]).await?[0].code, response::SUCCESS);
     Ok(())
@@ -144,13 +147,17 @@ async fn an_unusable_private_key_fails_startup_and_is_named_in_the_error() -> Ou
         (None, "No such file"),
     ] {
         content.map_or_else(|| fs::remove_file(&key), |content| fs::write(&key, content))?;
-        let error = ProxyFixture::start(&certificate.config_lines).await.err().ok_or("it started")?.to_string();
+        let error = ProxyFixture::start(&certificate.config_lines)
+            .await
+            .err()
+            .ok_or("the Proxy started with an unusable key")?
+            .to_string();
         assert!(error.contains(expected_text) && error.contains("proxy.key"), "{error}");
     }
     Ok(())
 }
 
-/// More than the buffers of both sockets hold, so TLS keeps bytes back in both directions.
+/// The frames are larger than the buffers of both sockets, so the TLS layer has to buffer data in both directions.
 #[tokio::test]
 async fn long_frames_pass_tls_behind_a_load_balancer() -> Outcome<()> {
     let dir = tempfile::tempdir()?;
@@ -172,7 +179,7 @@ async fn long_frames_pass_tls_behind_a_load_balancer() -> Outcome<()> {
     Ok(())
 }
 
-/// The answers are several times what may wait for one client.
+/// The responses add up to several times the amount that may be buffered for one client.
 #[tokio::test]
 async fn a_consumer_that_pipelines_large_requests_keeps_its_connection() -> Outcome<()> {
     let proxy = ProxyFixture::start("").await?;
@@ -188,7 +195,7 @@ async fn a_consumer_that_pipelines_large_requests_keeps_its_connection() -> Outc
     for requests in [pulls.clone(), (0..pulls.len()).map(pop).collect()] {
         let mut socket = TcpStream::connect(&proxy.remoting).await?;
         socket.write_all(&requests.iter().map(frame::encode_to_bytes).collect::<Vec<_>>().concat()).await?;
-        // It reads nothing while another one reads as much.
+        // This client reads nothing while another client fetches the same amount of data.
         exchange(&mut connect(&proxy.remoting, None).await?, &pulls).await?;
         for _ in requests {
             let mut response = vec![0; socket.read_u32().await? as usize];
@@ -253,7 +260,10 @@ async fn repeated_queries_by_key_reach_every_broker() -> Outcome<()> {
         let bytes = peer.ask(remoting, command(request::QUERY_MESSAGE, &fields, "")).await.unwrap().body.to_bytes();
         records(&bytes, BodyCrc::Check).flat_map(|record| record.unwrap().body.to_vec()).collect::<Vec<u8>>()
     };
-    until("both messages", || async { [query_bodies().await, query_bodies().await] == [b"a", b"b"] }).await;
+    until("successive queries return the message of each broker", || async {
+        [query_bodies().await, query_bodies().await] == [b"a", b"b"]
+    })
+    .await;
     Ok(())
 }
 
@@ -269,7 +279,8 @@ async fn brokers_list_a_consumer_until_it_unregisters_or_disconnects() -> Outcom
     let until_listed = async |expected: [bool; 2]| {
         for broker in &proxy.brokers {
             let is_expected = |ids: String| ["polite", "abrupt"].map(|id| ids.contains(id)) == expected;
-            until("these consumers", || async { is_expected(proxy.consumers(broker).await) }).await;
+            until("the broker lists the expected consumers", || async { is_expected(proxy.consumers(broker).await) })
+                .await;
         }
     };
     until_listed([true, true]).await;

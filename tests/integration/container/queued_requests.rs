@@ -1,4 +1,5 @@
-//! Requests that wait behind a disk that hangs: their clients may have given up or gone before their turn comes.
+//! Requests that are queued behind a hung disk. Their clients may time out or disconnect before the requests are
+//! processed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use tokio::task::JoinHandle;
 use crate::container::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, pull_command, until};
 
-/// A broker whose log hangs on demand. Nothing else of it does, so whatever waits is a write of messages.
+/// Starts a broker whose commit log can be made to hang. Its other files are unaffected and periodic flushes are off,
+/// so any blocked disk call is a write of messages.
 async fn start(keys: &str) -> Outcome<(Running, Arc<Faults>, String)> {
     let port = free_port();
     let table = format!(
@@ -28,7 +30,7 @@ async fn start(keys: &str) -> Outcome<(Running, Arc<Faults>, String)> {
     let faults = Arc::new(Faults::default());
     let disk = FaultyDisk { dir: dir.path().join("a/commitlog"), faults: Arc::clone(&faults) };
     let running = Running::start_in(dir, &table, |env| Env { disk: Arc::new(disk), ..env }).await?;
-    // As in the program: else the thread that hangs may be the one that wakes the others.
+    // The binary starts a spare worker too. Without one, the hung thread may be the one that has to wake the others.
     running.env.tasks.start_spare_worker();
     let address = format!("127.0.0.1:{port}");
     Peer::new().send(&address, "T", "first").await?;
@@ -51,11 +53,11 @@ fn send(address: &str, body: &str) -> PendingSend {
     )
 }
 
-/// The log hangs from now on, with one message on its way into it.
+/// Makes the commit log hang and starts a send that blocks in the write. Returns that pending send.
 async fn hang_commit_log(faults: &Faults, address: &str) -> PendingSend {
     faults.set_stuck(true);
     let sending = send(address, "written");
-    until("the log is being written", || async { faults.blocked_calls() > 0 }).await;
+    until("a write to the commit log is blocked", || async { faults.blocked_calls() > 0 }).await;
     sending
 }
 
@@ -65,13 +67,13 @@ async fn sends_that_have_waited_too_long_are_refused() -> Outcome<()> {
         start("waitTimeMillsInSendQueue = 50\nosPageCacheBusyTimeOutMills = \"1h\"\n").await?;
     let written = hang_commit_log(&faults, &address).await;
     let queued: Vec<PendingSend> = (0..10).map(|number| send(&address, &number.to_string())).collect();
-    until("all wait", || async { serving(&running).handle.queued_requests() == 10 }).await;
-    // So long they wait at least.
+    until("all sends are queued", || async { serving(&running).handle.queued_requests() == 10 }).await;
+    // This guarantees that the sends have been queued for longer than `waitTimeMillsInSendQueue`.
     tokio::time::sleep(Duration::from_millis(60)).await;
     faults.set_stuck(false);
     assert_eq!(written.await?, Ok(()));
     for sending in queued {
-        let refused = sending.await?.expect_err("it came too late");
+        let refused = sending.await?.expect_err("a send that was queued too long must be refused");
         assert!(
             refused.starts_with(
                 "code 2: [TIMEOUT_CLEAN_QUEUE]broker busy, start flow control for a while, period in queue: "
@@ -90,11 +92,11 @@ async fn sends_that_have_waited_too_long_are_refused() -> Outcome<()> {
 async fn sends_are_refused_while_one_write_lasts_too_long() -> Outcome<()> {
     let (running, faults, address) = start("osPageCacheBusyTimeOutMills = 1\n").await?;
     let written = hang_commit_log(&faults, &address).await;
-    // So long the write has lasted at least.
+    // This guarantees that the write has lasted longer than `osPageCacheBusyTimeOutMills`.
     tokio::time::sleep(Duration::from_millis(5)).await;
-    let refused = send(&address, "refused").await?.expect_err("the log takes nothing");
+    let refused = send(&address, "refused").await?.expect_err("a send must be refused while the commit log hangs");
     assert!(refused.starts_with("code 2: [REJECTREQUEST]system busy, start flow control for a while"), "{refused}");
-    assert!(faults.blocked_calls() > 0, "the log still hangs");
+    assert!(faults.blocked_calls() > 0, "the send must be refused without waiting for the hung write");
     faults.set_stuck(false);
     assert_eq!(written.await?, Ok(()));
     running.stop().await;
@@ -117,7 +119,7 @@ async fn consumer_list_code(address: &str, group: &str) -> Outcome<i32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn clients_that_disconnect_with_queued_requests_leave_no_state() -> Outcome<()> {
-    // More than there is room for news of closed connections.
+    // More clients than the broker's queue of connection-closed notifications can hold.
     const REGISTERED_CLIENTS: usize = 400;
     let (running, faults, address) =
         start("waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n").await?;
@@ -137,11 +139,12 @@ async fn clients_that_disconnect_with_queued_requests_leave_no_state() -> Outcom
         let command = if number % 2 == 0 { heartbeat("fresh") } else { pull.clone() };
         tokio::spawn(async move { peer.ask(&address, command).await.map(drop).map_err(|error| error.to_string()) });
     }
-    until("all wait", || async { serving(&running).handle.queued_requests() == 20 }).await;
+    until("all requests are queued", || async { serving(&running).handle.queued_requests() == 20 }).await;
     let closed_connections = || serving(&running).ports[0].closed(CloseReason::Peer);
     let before = closed_connections();
     registered.iter().chain(new_clients.iter().map(|peer| &**peer)).for_each(|peer| peer.disconnect(&address));
-    until("they are gone", || async { closed_connections() >= before + REGISTERED_CLIENTS as u64 + 20 }).await;
+    until("all connections are closed", || async { closed_connections() >= before + REGISTERED_CLIENTS as u64 + 20 })
+        .await;
     faults.set_stuck(false);
     assert_eq!(written.await?, Ok(()));
 

@@ -1,4 +1,5 @@
-//! "Ready" means that the next broker may be stopped: a copy is ready when it has what there is to copy.
+//! Readiness of replicas. "Ready" means that an operator may stop the next broker, so a replica is ready only when it
+//! has caught up.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -7,16 +8,17 @@ use serde_json::Value;
 
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tables, until};
 
-/// What one copy is sent in a second: less than the messages of these tests have, which take a few seconds then.
+/// Limits replication to 64 KiB per second and replica, so that replicating the test messages takes a few seconds.
 const THROTTLED_REPLICATION: &str = "haFlowControlEnable = true\nmaxHaTransferByteInSecond = 65536\n";
 const MESSAGES: usize = 64;
 
-/// Sends to the first master that the NameServer names, as a group may elect another one meanwhile. Returns who took the last message.
+/// Sends `MESSAGES` messages, each to the first master that the NameServer currently reports, because the group may
+/// elect a new one meanwhile. Returns the address of the master that accepted the last message.
 async fn send_messages(peer: &Peer, namesrv: &str) -> String {
     let last_master = Cell::new(String::new());
     for number in 0..MESSAGES {
         let body = format!("{number} {}", "x".repeat(4_000));
-        until("a master takes the message", || async {
+        until("a master accepts the message", || async {
             let masters = peer.route(namesrv, "TBW102").await.unwrap_or_default();
             let Some((_, master)) = masters.first() else { return false };
             last_master.set(master.clone());
@@ -27,7 +29,8 @@ async fn send_messages(peer: &Peer, namesrv: &str) -> String {
     last_master.take()
 }
 
-/// Adds a broker of these keys and waits until its own page says that it is ready: at that moment it lacks nothing. Returns the page's line about it.
+/// Adds a broker with the configuration `text` and waits until `/readyz?broker=<name>` reports it as ready. Asserts
+/// that its commit log has reached the offset `end` by then. Returns the broker's line of `/readyz`.
 async fn add_replica_and_await_ready(running: &Running, name: &str, text: &str, end: i64) -> Outcome<String> {
     let conf = running.file("copy.conf");
     let common = "brokerIP1 = 127.0.0.1\nmappedFileSizeCommitLog = 16777216\n";
@@ -35,7 +38,7 @@ async fn add_replica_and_await_ready(running: &Running, name: &str, text: &str, 
     let added = Peer::new().add_broker(&running.admin, &conf).await?;
     assert_eq!(added.code, 0, "{:?}", added.remark);
     let path = format!("/readyz?broker={name}");
-    until("the copy is ready", || async {
+    until("the replica is ready", || async {
         let Ok((status, text)) = running.page(&path).await else { return false };
         let has_all =
             replication_status(running, name).await.is_some_and(|replica| replica["end"].as_i64() >= Some(end));
@@ -44,11 +47,12 @@ async fn add_replica_and_await_ready(running: &Running, name: &str, text: &str, 
     })
     .await;
     let line = running.page(&path).await?.1.lines().next().unwrap_or_default().to_owned();
-    until("all are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) }).await;
+    until("all brokers are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
+        .await;
     Ok(line)
 }
 
-/// `copy` of one broker on the page of /brokers.
+/// Returns the replication status of the broker `name`, which is its `copy` field in `/brokers`.
 async fn replication_status(running: &Running, name: &str) -> Option<Value> {
     let body: Value = serde_json::from_str(&running.page("/brokers").await.ok()?.1).ok()?;
     let is_match =
@@ -73,7 +77,9 @@ async fn a_slave_is_ready_when_caught_up_or_when_its_master_is_offline() -> Outc
     let table = slave_conf(free_port(), running.folder.path());
     let line = add_replica_and_await_ready(&running, "DefaultCluster_a_1", &table, end).await?;
     assert_eq!(line, "DefaultCluster_a_1 serving");
-    let replica = replication_status(&running, "DefaultCluster_a_1").await.ok_or("no copy")?;
+    let replica = replication_status(&running, "DefaultCluster_a_1")
+        .await
+        .ok_or("/brokers has no replication status for the slave")?;
     assert_eq!(
         (&replica["of"], &replica["bytes_behind"], &replica["caught_up"]),
         (&address.into(), &0.into(), &true.into())
@@ -81,11 +87,12 @@ async fn a_slave_is_ready_when_caught_up_or_when_its_master_is_offline() -> Outc
 
     peer.remove_broker(&running.admin, "a").await?;
     let master_offline_line = format!("DefaultCluster_a_1 serving: its master 127.0.0.1:{master} is away\n");
-    until("it says why it is ready", || async {
+    until("/readyz reports that the slave is ready and its master is offline", || async {
         running.page("/readyz").await.is_ok_and(|(status, text)| status == 200 && text.contains(&master_offline_line))
     })
     .await;
-    // Both of a name, or one by its identity.
+    // The `broker` parameter is either a broker name, which selects all brokers with that name, or one broker's full
+    // identity.
     assert_eq!(running.page("/readyz?broker=b").await?.1.lines().next(), Some("DefaultCluster_b_0 serving"));
     assert_eq!(running.page("/readyz?broker=c").await?, (404, "no broker c here; /readyz lists all\n".to_owned()));
     running.stop().await;

@@ -1,4 +1,5 @@
-//! A master that comes back with another disk than it had: its slave has the only copy, and keeps it.
+//! A master that restarts with a different or incomplete store. Its slave then has the only copy of some messages and
+//! must keep them.
 
 use std::fs;
 use std::path::Path;
@@ -10,13 +11,13 @@ use crate::container::fleet::{commit_offset, query_offset};
 use crate::container::slaves::{slave_table, until_metadata_synced};
 use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, java_conf, until};
 
-/// A master, which can be taken away, and its slave in the same container.
+/// A master and its slave in one container. The master can be removed and added again.
 struct ColocatedPair {
     running: Running,
     peer: Peer,
     master: String,
     slave: String,
-    /// The master's store.
+    /// The master's store directory.
     store: std::path::PathBuf,
 }
 
@@ -47,7 +48,7 @@ impl ColocatedPair {
         Ok(())
     }
 
-    /// Messages with these numbers are stored by both.
+    /// Sends one message for each number and waits until the slave has replicated them all.
     async fn send_and_replicate(&self, numbers: std::ops::Range<usize>) -> Outcome<()> {
         let end = numbers.end;
         for number in numbers {
@@ -59,13 +60,13 @@ impl ColocatedPair {
 
     async fn until_has_messages(&self, broker: &str, messages: usize) {
         let all: Vec<String> = (0..messages).map(|number| number.to_string()).collect();
-        until("it has all messages", || async {
+        until("the broker has all messages", || async {
             self.peer.pull_all(broker, "T", messages).await.is_ok_and(|found| found == all)
         })
         .await;
     }
 
-    /// Until /readyz has this status and says this.
+    /// Waits until `/readyz` responds with `status` and a body that contains `expected_text`.
     async fn until_readyz(&self, status: u16, expected_text: &str) {
         until("/readyz", || async {
             self.running
@@ -77,20 +78,20 @@ impl ColocatedPair {
     }
 }
 
-/// A master and its slave in containers of their own, each with a NameServer.
+/// A master and its slave in separate containers, each of which also runs a NameServer.
 struct SeparatePair {
     peer: Peer,
-    /// The container of the master, which can be taken away.
+    /// The master's container, or `None` while it is stopped.
     master_container: Option<Running>,
     slave_container: Running,
     ports: (u16, u16),
-    /// The master and the slave.
+    /// The addresses of the master and the slave, in that order.
     brokers: [String; 2],
     master_config: String,
 }
 
 impl SeparatePair {
-    /// With these keys for both.
+    /// Starts both containers, with the configuration lines `keys` added to both brokers.
     async fn start(keys: &str) -> Outcome<SeparatePair> {
         let (master, slave, ports, slave_ports) =
             (free_port(), free_port(), (free_port(), free_port()), (free_port(), free_port()));
@@ -116,7 +117,7 @@ impl SeparatePair {
             brokers,
             master_config: text,
         };
-        until("both are ready", || async {
+        until("both containers are ready", || async {
             let responses = (pair.master_container().page("/readyz").await, pair.slave_container.page("/readyz").await);
             matches!(responses, (Ok((200, _)), Ok((200, _))))
         })
@@ -128,9 +129,9 @@ impl SeparatePair {
         self.master_container.as_ref().unwrap()
     }
 
-    /// The master's container stops in order and comes back when its folder was changed.
+    /// Shuts the master's container down gracefully, calls `change` with its directory, and starts it again.
     async fn restart_master(&mut self, change: impl AsyncFnOnce(&SeparatePair, &Path) -> Outcome<()>) -> Outcome<()> {
-        let dir = self.master_container.take().ok_or("it is not there")?.stop().await;
+        let dir = self.master_container.take().ok_or("the master's container is not running")?.stop().await;
         self.peer.disconnect(&self.brokers[0]);
         change(self, dir.path()).await?;
         let master_container = Running::from_text(dir, &self.master_config, self.ports, |env| env).await?;
@@ -172,12 +173,16 @@ async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_
     pair.until_readyz(503, "a_1 serving: stands apart").await;
     pair.until_readyz(503, "broker 1 copies nothing of this master").await;
     let (_, body) = pair.running.page("/readyz").await?;
-    assert_eq!(body.lines().filter(|line| line.contains("give-way")).count(), 2, "both name the way out: {body}");
+    assert_eq!(
+        body.lines().filter(|line| line.contains("give-way")).count(),
+        2,
+        "both brokers must explain how to request a resync: {body}"
+    );
     pair.peer.send(&pair.master, "other", "the new master goes on").await?;
     pair.until_has_messages(&pair.slave, 20).await;
     assert_eq!(offset().await?, Some(7));
 
-    // The slave's copy counts.
+    // The operator keeps the slave's data by requesting a resync of the master.
     pair.remove_master().await?;
     fs::write(pair.store.join("give-way"), "")?;
     pair.add_master().await?;
@@ -209,10 +214,10 @@ async fn a_resync_requested_on_both_replicas_reports_how_to_restore_one() -> Out
     pair.add_master().await?;
     pair.until_readyz(503, "it has nothing to copy. If both were told to give way").await;
 
-    // As it says.
+    // Follow the advice in that message: restore the slave's quarantined store.
     pair.peer.remove_broker_id(&pair.running.admin, "a", 1).await?;
     pair.peer.disconnect(&pair.slave);
-    let quarantined = fs::read_dir(slave.join("set-aside"))?.next().ok_or("nothing was set aside")??.path();
+    let quarantined = fs::read_dir(slave.join("set-aside"))?.next().ok_or("no store was quarantined")??.path();
     let (restored, root) = (pair.running.file("kept"), slave);
     fs::rename(quarantined, &restored)?;
     fs::remove_dir_all(&root)?;
@@ -242,12 +247,13 @@ async fn a_master_that_lost_power_fetches_the_missing_messages_from_its_slave() 
     pair.until_has_messages(&pair.master, 20).await;
     pair.send_and_replicate(20..22).await?;
     let slave = pair.running.file("a-1");
-    assert!(slave.is_dir() && !slave.join("set-aside").exists(), "nothing had to be given up");
+    assert!(slave.is_dir() && !slave.join("set-aside").exists(), "the slave must not have discarded its store");
     pair.running.stop().await;
     Ok(())
 }
 
-/// The slave's disk is the next to be replaced, as soon as the master says that it is ready.
+/// Readiness matters here because an operator replaces the slave's disk next, as soon as the master reports that it is
+/// ready.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_only_copy() -> Outcome<()> {
     let mut pair = SeparatePair::start("").await?;
@@ -261,7 +267,7 @@ async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_o
     let backup_dir = tempfile::tempdir()?;
     let original_store = backup_dir.path().join("a");
     pair.restart_master(async |_, dir| Ok(fs::rename(dir.join("a"), &original_store)?)).await?;
-    until("it says that its slave has another log", || async {
+    until("the master reports that its slave has diverged", || async {
         let (status, body) = pair.master_container().page("/readyz").await.unwrap();
         assert_eq!(status, 503, "{body}");
         body.contains("broker 1 copies nothing of this master")
@@ -272,7 +278,7 @@ async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_o
         Ok(fs::rename(&original_store, dir.join("a"))?)
     })
     .await?;
-    until("the slave follows again", || async {
+    until("the slave replicates again", || async {
         let responses = (pair.master_container().page("/readyz").await, pair.slave_container.page("/readyz").await);
         matches!(responses, (Ok((200, _)), Ok((200, _))))
     })
@@ -281,7 +287,8 @@ async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_o
     Ok(())
 }
 
-/// The slave has acted for its master, whose own NameServer starts with it and knows nobody.
+/// The slave has been the acting master. The master's only NameServer restarts together with it and therefore has no
+/// registrations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() -> Outcome<()> {
     let keys = "totalReplicas = 2\nenableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\n\
@@ -298,15 +305,15 @@ async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() 
             .is_ok_and(|value| value == Some(offset))
     };
     until("the slave has the master's offset", || slave_has(&pair.peer, 1)).await;
-    // The tables travel one by one, and an ASYNC_MASTER stops without waiting for them.
+    // The metadata tables are replicated one at a time, and an `ASYNC_MASTER` shuts down without waiting for them.
     until_metadata_synced(&pair.peer, &master, &slave).await;
     let own_namesrv = format!("127.0.0.1:{}", pair.ports.1);
     let (prefix, rest) = pair.master_config.split_once("namesrvAddr = \"").ok_or("no NameServers")?;
     let (_, rest) = rest.split_once('"').ok_or("no NameServers")?;
     pair.master_config = format!("{prefix}namesrvAddr = \"{own_namesrv}\"{rest}");
     pair.restart_master(async |pair, _| {
-        // The master's last table may still be on its way.
-        until("the slave has its own offset", || async {
+        // The commit is retried, because the master's last offset table may still be in flight and overwrite it.
+        until("the slave has the offset that was committed to it", || async {
             commit_offset(&pair.peer, &slave, "T", "g", 4).await.unwrap();
             slave_has(&pair.peer, 4).await
         })

@@ -1,4 +1,4 @@
-//! Every port serves what the table of requests says (`protocol/requests.rs`), and nothing else.
+//! Request coverage: every port serves exactly the codes that the request table in `protocol/requests.rs` lists for it.
 
 use mqcontainer::protocol::codes::{request_name, response};
 use mqcontainer::protocol::command::Command;
@@ -6,7 +6,7 @@ use mqcontainer::protocol::requests::Port;
 
 use crate::support::{Outcome, Peer, Running, broker_table, free_port};
 
-/// No code is greater, the program's own included.
+/// An upper bound for all request codes, including mqcontainer's own.
 const CODE_MAX: i32 = 1_000_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,7 +28,8 @@ async fn each_port_serves_exactly_the_codes_in_the_request_table() -> Outcome<()
     let mut mismatches = Vec::new();
     for (port, address) in &ports {
         for code in &codes {
-            // Without header and body most are refused for that, which only who serves them does.
+            // Most requests fail without a header and body. Any error other than `REQUEST_CODE_NOT_SUPPORTED` still
+            // shows that the port has a handler for the code.
             let response = peer.ask(address, Command { code: *code, ..Command::default() }).await?;
             let is_served = response.code != response::REQUEST_CODE_NOT_SUPPORTED;
             if is_served != port.policy(*code).is_some() {
@@ -36,7 +37,10 @@ async fn each_port_serves_exactly_the_codes_in_the_request_table() -> Outcome<()
             }
         }
     }
-    assert_eq!(mismatches, [""; 0], "has a line in the table and no handler, or the other way round");
+    assert_eq!(
+        mismatches, [""; 0],
+        "these codes have a table entry without a handler, or a handler without a table entry"
+    );
     running.stop().await;
     controller.stop().await;
     Ok(())

@@ -1,4 +1,4 @@
-//! Starting and stopping: in order, and nothing is lost.
+//! Startup and graceful shutdown, which must lose no acknowledged message.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -21,8 +21,8 @@ async fn the_number_of_threads_does_not_depend_on_the_number_of_brokers() -> Out
         child.wait_until_ready()?;
     }
     let threads = |child: &Child| std::fs::read_dir(format!("/proc/{}/task", child.id())).unwrap().count();
-    // A start reads with threads that end after it.
-    until("both have as many threads", || async { threads(&one) == threads(&eight) }).await;
+    // Startup reads the stores on temporary threads, so wait until those have exited.
+    until("both processes have the same number of threads", || async { threads(&one) == threads(&eight) }).await;
     for child in [one, eight] {
         assert_eq!(child.stop()?.code(), Some(0));
     }
@@ -43,7 +43,7 @@ async fn acknowledged_messages_survive_a_graceful_shutdown() -> Outcome<()> {
         senders.push(tokio::spawn(async move {
             let peer = Peer::new();
             let mut acknowledged = Vec::new();
-            // Until the broker refuses, which it does when the container stops.
+            // Send until the broker refuses, which it does when the container shuts down.
             loop {
                 let body = format!("{port}-{}", acknowledged.len());
                 match peer.send(&format!("127.0.0.1:{port}"), "T", &body).await {
@@ -62,7 +62,7 @@ async fn acknowledged_messages_survive_a_graceful_shutdown() -> Outcome<()> {
     let running = Running::start_in(dir, &tables, |env| env).await?;
     for (sender, port) in senders.into_iter().zip([a, b]) {
         let acknowledged = sender.await?;
-        // "first" is one of the fifty that were read.
+        // Fifty messages were pulled above, and one of them was "first", which this sender did not send.
         assert!(acknowledged.len() >= 49);
         let stored = peer.pull_all(&format!("127.0.0.1:{port}"), "T", acknowledged.len() + 1).await?;
         let stored: BTreeSet<&String> = stored.iter().collect();
@@ -86,12 +86,12 @@ async fn shutdown_times_out_on_a_hung_disk_and_stops_other_brokers_cleanly() -> 
     faults.set_stuck(true);
     let supervisor = container.supervisor().clone();
     let stop = tokio::spawn(container.shutdown());
-    until("b has stopped, and a hangs", || async {
+    until("broker b has stopped and broker a is blocked on the disk", || async {
         let states: Vec<State> = supervisor.brokers().into_iter().map(|broker| broker.state).collect();
         faults.blocked_calls() > 0 && matches!(&states[..], [State::Stopping, State::Stopped])
     })
     .await;
-    until("the stop gives up", || async {
+    until("the shutdown times out", || async {
         clock.advance(Duration::from_millis(200));
         stop.is_finished()
     })

@@ -1,4 +1,5 @@
-//! A slave beside its master or away from it: everything but the copy of the log.
+//! Slaves in their master's container or in another one: master discovery, metadata sync and reads. Commit log
+//! replication is tested elsewhere.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +13,8 @@ use serde_json::Value;
 
 use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, pull_command, until};
 
-/// The slave of a name; slaves of one name need directories of their own.
+/// Returns the `[[broker]]` table of a slave. Its store directory includes the id, because brokers with the same name
+/// need separate directories.
 pub fn slave_table(name: &str, id: i64, port: u16, dir: &Path) -> String {
     let store = dir.join(format!("{name}-{id}"));
     format!(
@@ -22,11 +24,11 @@ pub fn slave_table(name: &str, id: i64, port: u16, dir: &Path) -> String {
     )
 }
 
-/// One member of one broker of /brokers.
+/// Returns one field of the `/brokers` entry of the broker with the given id.
 async fn broker_field(running: &Running, id: i64, field: &str) -> Outcome<Value> {
     let (_, body) = running.page("/brokers").await?;
     let body: Value = serde_json::from_str(&body)?;
-    let brokers = body["brokers"].as_array().ok_or("no list")?;
+    let brokers = body["brokers"].as_array().ok_or("/brokers has no list of brokers")?;
     let broker = brokers.iter().find(|broker| broker["id"] == id).ok_or("no such broker")?;
     Ok(broker[field].clone())
 }
@@ -50,7 +52,7 @@ async fn a_slave_finds_its_master_in_the_process_or_at_a_name_server() -> Outcom
     until_master_is(&running, 1, master).await?;
     assert_eq!(broker_field(&running, 0, "master").await?, Value::Null);
 
-    // The other container has no NameServer of its own and learns it from this one's.
+    // The second container's slave learns its master's address from the first container's NameServer.
     let dir = tempfile::tempdir()?;
     let ports = (free_port(), free_port());
     let text = configuration(dir.path(), ports.0, ports.1, &slave_table("a", 2, remote_slave, dir.path()));
@@ -70,7 +72,7 @@ async fn a_slave_finds_its_master_in_the_process_or_at_a_name_server() -> Outcom
     Ok(())
 }
 
-/// The answer of a broker to one of the questions a slave asks, as text.
+/// Sends one of the metadata requests that a slave sends to its master, and returns the response body as text.
 async fn fetch_metadata(peer: &Peer, broker: &str, code: i32) -> Outcome<String> {
     let response = peer.call(broker, Command { code, ..Command::default() }).await?;
     Ok(String::from_utf8_lossy(&response.body.to_bytes()).into_owned())
@@ -79,7 +81,7 @@ async fn fetch_metadata(peer: &Peer, broker: &str, code: i32) -> Outcome<String>
 pub async fn until_metadata_synced(peer: &Peer, master: &str, slave: &str) {
     let codes =
         [request::GET_ALL_TOPIC_CONFIG, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, request::GET_ALL_CONSUMER_OFFSET];
-    until("the slave has the tables of its master", || async {
+    until("the slave has its master's metadata", || async {
         for code in codes {
             let (master, slave) = (fetch_metadata(peer, master, code).await, fetch_metadata(peer, slave, code).await);
             if !matches!((master, slave), (Ok(master), Ok(slave)) if master == slave) {
@@ -114,9 +116,9 @@ async fn a_slave_syncs_metadata_and_keeps_it_when_the_master_is_removed() -> Out
     until_metadata_synced(&peer, &master, &slave).await;
     assert!(!fetch_metadata(&peer, &slave, request::GET_ALL_TOPIC_CONFIG).await?.contains("\"U\""));
 
-    // A slave takes no messages and no changes.
+    // A slave rejects sends and metadata changes.
     let response_code = |command: Command| async { peer.ask(&slave, command).await.map(|response| response.code) };
-    let send = peer.send(&slave, "T", "m").await.expect_err("a slave takes no messages").to_string();
+    let send = peer.send(&slave, "T", "m").await.expect_err("a slave must reject sends").to_string();
     assert!(send.starts_with("code 14: service not available now"), "{send}");
     assert_eq!(response_code(delete).await?, 1);
 
@@ -127,7 +129,7 @@ async fn a_slave_syncs_metadata_and_keeps_it_when_the_master_is_removed() -> Out
     Ok(())
 }
 
-/// Code, suggested broker and number of messages of a pull.
+/// Pulls from queue offset `from`. Returns the response code, the suggested broker id and the number of messages.
 async fn pull_summary(peer: &Peer, broker: &str, topic: &str, from: i64) -> Outcome<(i32, i64, usize)> {
     let response = peer.ask(broker, pull_command(topic, QueueOffset(from))).await?;
     if response.code == response::SYSTEM_BUSY {
@@ -157,13 +159,13 @@ async fn consumers_read_from_a_slave_and_are_redirected_to_its_master() -> Outco
         pull_summary(&peer, &readable_slave, "T", 0).await.is_ok_and(|actual| actual == (response::SUCCESS, 0, 3))
     })
     .await;
-    // Nothing new here: the master knows better.
+    // The slave has no newer messages, so it redirects the consumer to the master, which might.
     assert_eq!(pull_summary(&peer, &readable_slave, "T", 3).await?, (response::PULL_RETRY_IMMEDIATELY, 0, 0));
-    // A slave without slaveReadEnable is a copy only.
+    // A slave without `slaveReadEnable` only replicates and serves no pulls.
     assert_eq!(pull_summary(&peer, &backup_slave, "T", 0).await?, (response::SYSTEM_BUSY, -1, 0));
-    // A master that is gone answers nobody: the slave does.
+    // Once the master is gone, the slave stops redirecting and responds to such pulls itself.
     peer.remove_broker(&running.admin, "a").await?;
-    until("the slave answers by itself", || async {
+    until("the slave stops redirecting to the master", || async {
         pull_summary(&peer, &readable_slave, "T", 3)
             .await
             .is_ok_and(|actual| actual == (response::PULL_NOT_FOUND, 0, 0))

@@ -1,4 +1,4 @@
-//! Whose folder a store is: wrong paths are refused, and what operators do on purpose works.
+//! Ownership of store directories: a broker refuses a misconfigured path, while deliberate changes by an operator work.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::child::Child;
 use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, until};
 
-/// A broker with this folder.
+/// Returns a `[[broker]]` table with `dir` as the store directory.
 fn broker_in(name: &str, port: u16, dir: &Path) -> String {
     format!("{}storePathRootDir = \"{}\"\n", broker_table(name, port), dir.display())
 }
@@ -23,20 +23,21 @@ fn slave_in(name: &str, port: u16, dir: &Path) -> String {
     broker_in(name, port, dir) + "brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\n"
 }
 
-/// Why a broker does not serve; none when it does. One that has failed is started again and again, so it may be starting just now.
+/// Returns the reason why a broker failed, or `None` if it is serving. A failed broker is restarted repeatedly, so this
+/// first waits until it is not in the starting state.
 async fn failure_reason(running: &Running, name: &str) -> Option<String> {
     let state = || {
         let brokers = running.container.supervisor().brokers();
         brokers.into_iter().find(|broker| broker.identity.name == name).unwrap().state
     };
-    until("it has started or failed", || async { !matches!(state(), State::Starting { .. }) }).await;
+    until("the broker has started or failed", || async { !matches!(state(), State::Starting { .. }) }).await;
     match state() {
         State::Failed { reason, .. } => Some(reason.to_string()),
         _ => None,
     }
 }
 
-/// A container of these brokers in a folder that was used before.
+/// Starts a container with the brokers in `tables`, in a directory that may hold the stores of an earlier run.
 async fn start_container(dir: TempDir, tables: &str) -> Outcome<Running> {
     Running::start_in(dir, tables, |env| env).await
 }
@@ -60,11 +61,12 @@ async fn swapped_store_directories_are_rejected_without_data_loss() -> Outcome<(
     let dir = running.stop().await;
     let [dir_a, dir_b] = ["a", "b"].map(|name| dir.path().join(name));
 
-    // A master, and a slave whose master would have its log cut.
+    // The directories are swapped for a master and for a slave. A slave that opened the wrong store would truncate its
+    // commit log to match its master.
     let running = start_container(dir, &(broker_in("a", a, &dir_b) + &slave_in("b", b, &dir_a))).await?;
     let expected = format!(
-        "{} is the store of a (cluster DefaultCluster), and b (cluster DefaultCluster) was to open it: correct storePathRootDir, \
-         or, if the broker has been given a new name, delete {} and start again",
+        "{} is the store of a (cluster DefaultCluster), and b (cluster DefaultCluster) was to open it: correct \
+         storePathRootDir, or, if the broker has been given a new name, delete {} and start again",
         dir_a.display(),
         dir_a.join("owner").display()
     );
@@ -75,7 +77,7 @@ async fn swapped_store_directories_are_rejected_without_data_loss() -> Outcome<(
     let running = start_container(dir, &(broker_in("a", a, &dir_a) + &broker_in("b", b, &dir_b))).await?;
     assert_eq!(peer.pull_all(&address(a), "T", 1).await?, ["of a"]);
 
-    // The new name is meant.
+    // The operator confirms a deliberate rename by deleting the `owner` directory.
     let dir = running.stop().await;
     fs::remove_dir_all(dir_a.join("owner"))?;
     let running = start_container(dir, &broker_in("z", a, &dir_a)).await?;
@@ -84,7 +86,7 @@ async fn swapped_store_directories_are_rejected_without_data_loss() -> Outcome<(
     assert_eq!(
         offset_request(request::QUERY_CONSUMER_OFFSET).await?.ext.get("offset"),
         Some("1"),
-        "groups go on there"
+        "consumer offsets must survive the rename"
     );
     running.stop().await;
     Ok(())
@@ -110,10 +112,10 @@ async fn a_copy_of_a_masters_store_can_seed_a_slave() -> Outcome<()> {
         owner_marker["copy"].as_str().unwrap().to_owned()
     };
     let replica_ids = (name(&dir_a), name(&copy));
-    assert_ne!(replica_ids.0, replica_ids.1, "each copy has a name of its own");
+    assert_ne!(replica_ids.0, replica_ids.1, "each replica must have its own id");
     let dir = running.stop().await;
     let running = start_container(dir, &(broker_in("a", a, &dir_a) + &slave_in("a", slave, &copy))).await?;
-    assert_eq!((name(&dir_a), name(&copy)), replica_ids, "and keeps it");
+    assert_eq!((name(&dir_a), name(&copy)), replica_ids, "replica ids must survive a restart");
     running.stop().await;
     Ok(())
 }
@@ -128,23 +130,23 @@ async fn a_symlinked_commit_log_is_opened_only_by_its_owner() -> Outcome<()> {
     let log = format!("storePathCommitLog = \"{}\"\n", link.display());
     let (through_link, same_name_slave) = (broker_in("b", b, &dir_b) + &log, slave_in("a", b, &dir_b) + &log);
 
-    // In another process, beside its owner.
+    // A broker in another process is refused while the owner is running.
     let mut other = Child::start_with(&same_name_slave)?;
     let banner = other.wait_until_ready()?;
     let locked = "is locked: another broker uses this store; stop it or give this broker its own storePathCommitLog";
     assert!(banner.contains(locked), "{banner}");
     drop(other);
 
-    // In one process: whichever comes first, the other is refused.
+    // Within one process, the broker that starts first gets the commit log and the other is refused.
     let dir = running.stop().await;
     let running = start_container(dir, &(broker_in("a", a, &dir_a) + &same_name_slave)).await?;
     let failed = || async {
         let brokers = running.container.supervisor().brokers();
         brokers.iter().filter(|broker| matches!(broker.state, State::Failed { .. })).count()
     };
-    until("one of them has failed", || async { failed().await == 1 }).await;
+    until("one of the two brokers has failed", || async { failed().await == 1 }).await;
 
-    // Without its owner.
+    // A broker with another name is refused even when the owner is not running.
     let dir = running.stop().await;
     let running = start_container(dir, &through_link).await?;
     assert!(failure_reason(&running, "b").await.is_some_and(|reason| reason.contains("is the store of a")));
@@ -155,7 +157,7 @@ async fn a_symlinked_commit_log_is_opened_only_by_its_owner() -> Outcome<()> {
     Ok(())
 }
 
-/// What `mqcontainer check` says of these brokers, and whether it is content.
+/// Runs `mqcontainer check` on a configuration with the given tables. Returns whether it succeeded, and its stderr.
 fn run_check(dir: &Path, tables: &str) -> Outcome<(bool, String)> {
     let file = dir.join("container.toml");
     fs::write(&file, configuration(dir, free_port(), free_port(), tables))?;
@@ -171,7 +173,7 @@ async fn a_promoted_slave_refuses_to_start_empty_next_to_its_old_store() -> Outc
         format!("{}brokerId = {id}\nbrokerRole = \"{role}\"\n", broker_in("a", port, &path))
     };
     let dir = tempfile::tempdir()?;
-    // A slave that is new in the folder of its master begins empty, of course.
+    // A new slave whose directory is next to its master's store is allowed to start empty.
     let both = by_id(0, port, &dir, "ASYNC_MASTER") + &by_id(1, slave, &dir, "SLAVE") + "slaveReadEnable = true\n";
     let running = start_container(dir, &both).await?;
     peer.send(&address(port), "T", "m").await?;
@@ -179,14 +181,14 @@ async fn a_promoted_slave_refuses_to_start_empty_next_to_its_old_store() -> Outc
         || async { peer.pull(&address(slave), "T", QueueOffset(0)).await.is_ok_and(|received| received.len() == 1) };
     until("the slave has the message", is_replicated).await;
     let dir = running.stop().await;
-    // The master and its folder are lost.
+    // The master and its store directory are lost.
     let [old, new] = ["a-1", "a-0"].map(|name| dir.path().join(name));
     fs::remove_dir_all(&new)?;
 
     let table = by_id(0, port, &dir, "ASYNC_MASTER");
     let expected = format!(
-        "{} has no messages, but {} has some of a and no broker uses it: set storePathRootDir = {old:?}, or make {} yourself if the \
-         store is to begin empty",
+        "{} has no messages, but {} has some of a and no broker uses it: set storePathRootDir = {old:?}, or make {} \
+         yourself if the store is to begin empty",
         new.display(),
         old.display(),
         new.display()
@@ -195,12 +197,13 @@ async fn a_promoted_slave_refuses_to_start_empty_next_to_its_old_store() -> Outc
     let running = start_container(dir, &table).await?;
     assert_eq!(failure_reason(&running, "a").await, Some(expected));
     let dir = running.stop().await;
-    assert!(!new.exists(), "nothing was made");
+    assert!(!new.exists(), "the failed start must not create the directory");
 
     let running = start_container(dir, &broker_in("a", port, &old)).await?;
     assert_eq!(peer.pull_all(&address(port), "T", 1).await?, ["m"]);
     let dir = running.stop().await;
-    // An empty one is meant. What releases before this one left has no mark.
+    // The check also finds a store from an earlier release, which has no owner marker. The operator confirms that an
+    // empty store is intended by creating its directory.
     fs::remove_dir_all(old.join("owner"))?;
     assert!(!run_check(dir.path(), &table)?.0);
     fs::create_dir(&new)?;
@@ -231,7 +234,7 @@ async fn a_commit_log_on_an_unmounted_disk_is_reported_missing() -> Outcome<()> 
     let running = start_container(dir, &table).await?;
     assert!(failure_reason(&running, "a").await.is_some_and(|reason| reason.starts_with(&expected)));
     let dir = running.stop().await;
-    assert_eq!(fs::read_dir(&log)?.count(), 0, "nothing was made where the disk belongs");
+    assert_eq!(fs::read_dir(&log)?.count(), 0, "nothing may be created in the mount point of the missing disk");
 
     fs::remove_dir(&log)?;
     fs::rename(&unmounted, &log)?;
@@ -260,7 +263,8 @@ async fn check_detects_directories_owned_by_other_brokers() -> Outcome<()> {
     check(broker_in("a", a, &dir_a) + &slave_in("a", b, &link), &[&shared])
 }
 
-/// Each of its folders may be a disk of its own, whose `lost+found` is no topic, and only root may read, move or delete it.
+/// Each directory of a store may be a mount point with its own `lost+found`. That directory is not a topic, and only
+/// root may read, move or delete it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_and_found_directories_are_left_untouched() -> Outcome<()> {
     let (dir, port) = (tempfile::tempdir()?, free_port());
@@ -273,11 +277,11 @@ async fn lost_and_found_directories_are_left_untouched() -> Outcome<()> {
     let table = broker_in("a", port, &root);
     let running = start_container(dir, &table).await?;
     assert_eq!(failure_reason(&running, "a").await, None);
-    assert!(in_consume_queue.is_dir(), "a start without a log has deleted it");
+    assert!(in_consume_queue.is_dir(), "a start without a commit log deleted lost+found");
     Peer::new().send(&address(port), "T", "x").await?;
     let dir = running.stop().await;
 
-    // All that is in the store is set aside.
+    // A resync quarantines the whole contents of the store.
     fs::write(root.join("give-way"), "")?;
     let running = start_container(dir, &table).await?;
     assert_eq!(failure_reason(&running, "a").await, None);

@@ -1,4 +1,5 @@
-//! Open transactions go on, once, when their master goes: at a slave that a Controller promotes, and beside one that acts.
+//! Open transactions after the loss of their master. Each is resolved exactly once, either by a slave that the
+//! Controller promotes or by a master in the acting master's container.
 
 use std::sync::{Arc, Mutex};
 
@@ -20,7 +21,7 @@ use crate::support::{DEADLINE, Outcome, Peer, Running, broker_table, free_port, 
 
 const FREQUENT_CHECKS: &str = "transactionTimeOut = 0\ntransactionCheckInterval = 200\ntransactionCheckMax = 100000\n";
 
-/// A producer that commits whatever it is asked about, and remembers the ids.
+/// A producer that responds to every check-back with a commit and records the message ids that were checked.
 #[derive(Default)]
 struct Committer(Mutex<Vec<String>>);
 
@@ -34,7 +35,8 @@ impl Service for Committer {
     fn closed(&self, _: &Connection) {}
 }
 
-/// Connects such a producer until the open transaction is committed; nothing else may be asked about.
+/// Connects a `Committer` and waits until the open transaction is committed. Asserts that the broker checks no other
+/// transaction.
 async fn commit_on_check_back(broker: &str) -> Outcome<()> {
     let (producer, transport) = (Arc::new(Committer::default()), Transport::new(Limits::default()));
     let client = Client::new(
@@ -47,7 +49,7 @@ async fn commit_on_check_back(broker: &str) -> Outcome<()> {
     let body = br#"{"clientID":"c","producerDataSet":[{"groupName":"examples"}]}"#.to_vec().into();
     client.call(broker, Command { code: request::HEART_BEAT, body, ..Command::default() }, DEADLINE).await?;
     let peer = Peer::new();
-    until("it is committed", || async { bodies(&peer, broker).await.contains("open") }).await;
+    until("the open transaction is committed", || async { bodies(&peer, broker).await.contains("open") }).await;
     assert!(producer.0.lock().unwrap().iter().all(|id| id == "open"));
     Ok(())
 }
@@ -67,7 +69,7 @@ fn commit(tran_state_table_offset: QueueOffset, commit_log_offset: PhysicalOffse
     command
 }
 
-/// Begins two transactions and commits the second; returns what would commit the first.
+/// Begins two transactions and commits the second. Returns the request that would commit the first.
 async fn leave_one_open(peer: &Peer, master: &str) -> Outcome<Command> {
     let mut commits = Vec::new();
     for id in ["open", "done"] {
@@ -84,10 +86,14 @@ async fn bodies(peer: &Peer, broker: &str) -> String {
     peer.pull(broker, "T", QueueOffset(0)).await.unwrap_or_default().join(" ")
 }
 
-/// Until the offset from which the next leader would read has passed the two half messages.
+/// Waits until the consumer offset of the half topic, where the next master would resume checking, has passed both half
+/// messages.
 async fn until_half_offset_advances(peer: &Peer, broker: &str) {
     let offset = || query_offset(peer, broker, request::QUERY_CONSUMER_OFFSET, topic_name::TRANSACTION_HALF, GROUP);
-    until("the offset moves", || async { offset().await.is_ok_and(|offset| offset >= Some(2)) }).await;
+    until("the consumer offset of the half topic advances", || async {
+        offset().await.is_ok_and(|offset| offset >= Some(2))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! Where consumers of a DLedger group stand outlives the members.
+//! Tests that the consumer offsets of a DLedger group survive crashes and shutdowns of its members.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -27,15 +27,15 @@ async fn committed(peer: &Peer, address: &str) -> Outcome<i64> {
     Ok(OffsetResponse::decode(&peer.call(address, command).await?.ext)?.offset.0)
 }
 
-/// How often a member's log says that the consumers stand there.
+/// Counts the records in a member's commit log that store `offset` as the consumer offset.
 fn count_offset_records(group: &Group, member: u32, offset: i64) -> usize {
     let record = format!("\"{TOPIC}@c\":{{\"0\":{offset}}}");
     commit_log_bytes(&group.root(member)).windows(record.len()).filter(|bytes| *bytes == record.as_bytes()).count()
 }
 
-/// Commits with whoever leads until all members have a record of it.
+/// Commits `offset` to the current leader, repeatedly, until every member's commit log has a record of it.
 async fn commit_until_replicated(peer: &Peer, group: &Group, offset: i64) {
-    until("a record of the offset with every member", || async {
+    until("every member has a record of the offset", || async {
         let leader = group.leader(&ALL_MEMBERS).await;
         commit(peer, &group.address(leader), offset).await.is_ok()
             && ALL_MEMBERS.iter().all(|member| count_offset_records(group, *member, offset) > 0)
@@ -43,7 +43,8 @@ async fn commit_until_replicated(peer: &Peer, group: &Group, offset: i64) {
     .await;
 }
 
-/// What whoever leads among these says. It may lead no more when it is asked, on a busy machine at any time.
+/// Queries the consumer offset from the current leader among `candidates`. Retries on errors, because on a busy machine
+/// the leader can change at any time.
 async fn offset_at_leader(peer: &Peer, group: &Group, candidates: &[u32]) -> Outcome<i64> {
     let querying = async {
         loop {
@@ -55,7 +56,8 @@ async fn offset_at_leader(peer: &Peer, group: &Group, candidates: &[u32]) -> Out
     Ok(tokio::time::timeout(DEADLINE, querying).await?)
 }
 
-/// No file of offsets is written in time, and who leads does so until it is stopped, on a loaded machine too.
+/// Settings under which the periodic flush of the offset file never runs during a test, and the leader keeps its role
+/// until it is stopped, even on a busy machine.
 const SETTINGS: &str = "flushConsumerOffsetInterval = 3600000\nraft.election_timeout_millis = [2500, 3500]";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,8 +78,12 @@ async fn offsets_survive_killing_all_members() -> Outcome<()> {
     Ok(())
 }
 
-/// Stops whoever leads, alone or with all others, right after two commits, of which the second has missed its turn. Who stops waits half a second for
-/// the others, which may be too short for a busy machine: then it is done again with the next offsets. Returns who led, and the offset.
+/// Commits two offsets and immediately stops the leader, or all members if `all_at_once` is set. The second commit
+/// comes too late for the regular replication of offsets, so the shutdown has to replicate it. Returns the former
+/// leader and the second offset.
+///
+/// A stopping leader waits only half a second for its followers, which may be too short on a busy machine. In that case
+/// the attempt is repeated with the next two offsets.
 async fn commit_then_stop_leader(peer: &Peer, group: &mut Group, from: i64, all_at_once: bool) -> Outcome<(u32, i64)> {
     let stopping = async {
         for offset in (from..).step_by(2) {
@@ -99,7 +105,7 @@ async fn commit_then_stop_leader(peer: &Peer, group: &mut Group, from: i64, all_
                 false => group.start(leader).await?,
             }
         }
-        unreachable!("there is always a next offset")
+        unreachable!("the range of offsets is unbounded")
     };
     tokio::time::timeout(DEADLINE, stopping).await?
 }
@@ -114,7 +120,7 @@ async fn graceful_shutdown_replicates_the_newest_offsets() -> Outcome<()> {
     assert_eq!(offset_at_leader(&producer.peer, &group, &all_except(leader)).await?, newest);
     group.start(leader).await?;
 
-    // All at once; then the one that had led is away.
+    // Stop all members at once, then restart the group without its former leader.
     let (leader, newest) = commit_then_stop_leader(&producer.peer, &mut group, newest + 1, true).await?;
     let others = all_except(leader);
     for member in &others {

@@ -1,4 +1,4 @@
-//! A member whose disk has lost a message that the others have.
+//! Tests of a DLedger member whose disk has lost or corrupted messages that the other members still have.
 
 use std::fs;
 
@@ -6,7 +6,8 @@ use super::group::Group;
 use super::{ALL_MEMBERS, LONG_ELECTION_TIMEOUT, Producer, TOPIC, all_except};
 use crate::support::{Outcome, Peer, until};
 
-/// Its log goes on furthest, so it is elected; but it hands over as soon as another one can lead, and consumers get every message.
+/// The corrupt member has the longest log and therefore wins the election. It transfers leadership as soon as another
+/// member can lead, and consumers receive every message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_corrupt_message_leads_only_while_no_other_can() -> Outcome<()> {
     const BODY: &str = "a message that one disk will lose";
@@ -30,12 +31,12 @@ async fn member_with_corrupt_message_leads_only_while_no_other_can() -> Outcome<
     let at = bytes.windows(BODY.len()).position(|bytes| bytes == BODY.as_bytes()).unwrap();
     bytes[at..at + 4].copy_from_slice(b"lost");
     fs::write(&log, &bytes)?;
-    // So that the start reads all of the log.
+    // Without consume queues, recovery has to read the whole commit log.
     fs::remove_dir_all(root.join("consumequeue"))?;
 
     group.start(corrupt).await?;
     group.start(lagging).await?;
-    until("the other one leads", async || group.leader(&[corrupt, lagging]).await == lagging).await;
+    until("the intact member becomes leader", async || group.leader(&[corrupt, lagging]).await == lagging).await;
     let wanted = producer.acknowledged.len();
     let found = peer.pull_all(&group.address(lagging), TOPIC, wanted).await?;
     assert_eq!(found, producer.acknowledged);
@@ -44,14 +45,15 @@ async fn member_with_corrupt_message_leads_only_while_no_other_can() -> Outcome<
     Ok(())
 }
 
-/// Its first start ends with a table that cannot be read. The one after that must not vote as if nothing were missing.
+/// The first start after the log loss fails on an unreadable `topics.json`. The next start must still suspect log loss,
+/// and must not vote as if the log were complete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suspected_log_loss_survives_a_failed_start() -> Outcome<()> {
     let mut group = Group::new(3, LONG_ELECTION_TIMEOUT)?;
     group.start_all().await?;
     let leader = group.leader(&ALL_MEMBERS).await;
     let peer = Peer::new();
-    // More than a file of the log holds.
+    // Write more than one commit log file.
     for _ in 0..25 {
         peer.send(&group.address(leader), TOPIC, &"m".repeat(60_000)).await?;
     }

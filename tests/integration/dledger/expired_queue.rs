@@ -1,4 +1,4 @@
-//! A queue whose messages have all expired, in a group that replaces a disk.
+//! Test of a queue whose messages have all expired, in a DLedger group in which one member's disk is replaced.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -9,10 +9,11 @@ use super::{ALL_MEMBERS, TOPIC, send_to_new_leader};
 use crate::support::{Outcome, Peer, until};
 
 const IDLE_TOPIC: &str = "quiet";
-/// The member that gets another disk; it leads when it can.
+/// The member whose disk is replaced. It is also the preferred leader.
 const WIPED_MEMBER: u32 = 2;
 
-/// It leads without ever having had a message of that queue, and a group that has read forty gets the next one.
+/// The wiped member becomes leader without ever having stored a message of the queue. It must continue at queue offset
+/// 40, so that a consumer group that has read 40 messages receives the next one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_member_as_leader_continues_offsets_of_an_expired_queue() -> Outcome<()> {
     let peer = Peer::new();
@@ -23,11 +24,11 @@ async fn wiped_member_as_leader_continues_offsets_of_an_expired_queue() -> Outco
     for number in 0..40 {
         assert_eq!(send_to_new_leader(&peer, &leader, IDLE_TOPIC, "old").await?, QueueOffset(number));
     }
-    // Three files of 1 MiB each.
+    // Fill three commit log files of 1 MiB each.
     for number in 0..60 {
         peer.send(&leader, TOPIC, &format!("{number:060000}")).await?;
     }
-    until("the messages of the quiet queue have expired", async || {
+    until("the messages of the idle topic have expired", async || {
         let mut has_expired = true;
         for member in ALL_MEMBERS {
             let address = group.address(member);
@@ -46,7 +47,7 @@ async fn wiped_member_as_leader_continues_offsets_of_an_expired_queue() -> Outco
     peer.disconnect(&leader);
     group.leader(&[WIPED_MEMBER]).await;
     assert_eq!(send_to_new_leader(&peer, &leader, IDLE_TOPIC, "new").await?, QueueOffset(40));
-    until("the group at 40 gets it", async || {
+    until("a pull from offset 40 returns the new message", async || {
         peer.pull(&leader, IDLE_TOPIC, QueueOffset(40)).await.is_ok_and(|bodies| bodies == ["new"])
     })
     .await;

@@ -1,8 +1,12 @@
-//! Three brokers of one DLedger group as a container starts them, with envelopes that pass from one to the other in this process.
+//! Test harness for a DLedger group: three brokers, started as a container would start them. Their Raft messages
+//! (envelopes) are passed between them inside this process.
 //!
 //! ```text
-//! n0 --local link--> n1 (both in "this process"), n2 over TCP; envelopes of a member that is shut off are lost in both directions
+//! n0 --local link--> n1    the log is replicated in process
+//! n2                       the log is replicated over TCP
 //! ```
+//!
+//! Raft messages to and from an isolated member are dropped.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +28,7 @@ use tokio::sync::watch;
 
 use crate::support::{Outcome, free_port, until};
 
-/// The brokers that are there, by number.
+/// Handles of the running brokers, by member id.
 type Handles = Arc<Mutex<BTreeMap<MemberId, broker::Handle>>>;
 
 pub struct RunningBroker {
@@ -44,7 +48,7 @@ pub struct Group {
     dir: tempfile::TempDir,
 }
 
-/// A configuration with these brokers.
+/// Builds a configuration from the given TOML broker tables.
 pub fn config(dir: &Path, tables: &str) -> Config {
     let text = format!(
         "[container]\nlistenPort = {}\n[defaults]\nbrokerName = \"g\"\nbrokerIP1 = \"127.0.0.1\"\n\
@@ -58,7 +62,7 @@ pub fn config(dir: &Path, tables: &str) -> Config {
     }
 }
 
-/// The members of a group; `lines` belong to each of them.
+/// Builds the configuration of a group of `count` members. The TOML lines in `settings` are added to each member.
 fn group_config(dir: &Path, count: u32, settings: &str) -> Config {
     let ports: Vec<(u16, u16)> = (0..count).map(|_| (free_port(), free_port())).collect();
     let peer = |(number, (_, raft_port)): (usize, &(u16, u16))| format!("n{number}-127.0.0.1:{raft_port}");
@@ -76,7 +80,7 @@ fn group_config(dir: &Path, count: u32, settings: &str) -> Config {
 }
 
 impl RunningBroker {
-    /// The ordered stop.
+    /// Shuts the broker down gracefully.
     pub async fn shutdown(self) {
         self.started.handle.stop().await;
         self.request_port.close().await;
@@ -127,7 +131,7 @@ impl Group {
         let running =
             start(&self.env, &self.transport, &config, self.envelopes.clone(), self.local_links.subscribe()).await?;
         self.handles.lock().unwrap().insert(MemberId(member), running.started.handle.clone());
-        // The last one is reached over TCP.
+        // Members 0 and 1 get a local link. Member 2 is reached over TCP.
         if member < 2 {
             self.local_links.send_modify(|local_links| {
                 drop(local_links.insert(MemberId(member), running.started.local_link.clone()))
@@ -137,7 +141,8 @@ impl Group {
         Ok(())
     }
 
-    /// Returns when any one of them may go: a new member's vote counts only with everybody's until it has caught up, and has that on disk.
+    /// Starts all members and waits until the group can tolerate the loss of any one of them. Until a new member has
+    /// caught up and has recorded that on disk, its vote counts only in a unanimous election.
     pub async fn start_all(&mut self) -> Outcome<()> {
         for member in 0..u32::try_from(self.config.len())? {
             self.start(member).await?;
@@ -145,7 +150,8 @@ impl Group {
         let has_no_suspected_loss = |member: &u32| {
             std::fs::read_to_string(self.root(*member).join("raftState")).is_ok_and(|state| !state.contains("doubt="))
         };
-        until("no member is in doubt", || std::future::ready(self.running.keys().all(has_no_suspected_loss))).await;
+        until("no member suspects log loss", || std::future::ready(self.running.keys().all(has_no_suspected_loss)))
+            .await;
         Ok(())
     }
 
@@ -155,7 +161,7 @@ impl Group {
         self.running.remove(&member).unwrap()
     }
 
-    /// One broker is gone from one moment to the next; its neighbours go on.
+    /// Stops one broker abruptly, as in a crash. The other members keep running.
     pub async fn kill(&mut self, member: u32) {
         let running = self.remove(member);
         running.started.join_handle.abort();
@@ -163,18 +169,22 @@ impl Group {
         running.started.replication_tasks.cancel();
         let _aborted = running.started.join_handle.await;
         running.started.replication_tasks.ended().await;
-        // Its jobs would have died with a process. Here they must not write into the folder of its next life.
+        // A real crash would also end the broker's I/O jobs. Wait for them here, so that they cannot write into the
+        // store directory after the broker has restarted.
         let pool = &self.env.pool;
-        until("its jobs have ended", || std::future::ready(pool.waiting() == 0 && pool.running() == 0)).await;
+        until("the killed broker's I/O jobs have ended", || {
+            std::future::ready(pool.waiting() == 0 && pool.running() == 0)
+        })
+        .await;
     }
 
-    /// Envelopes reach it until it has stopped.
+    /// Shuts one member down gracefully. It keeps receiving Raft messages until it has stopped.
     pub async fn stop(&mut self, member: u32) {
         self.running[&member].started.handle.stop().await;
         self.remove(member).shutdown().await;
     }
 
-    /// All of them at the same time, as a container does.
+    /// Shuts all members down concurrently, as a container does.
     pub async fn stop_all(&mut self) {
         let handles = self.running.values().map(|running| running.started.handle.clone());
         let stopping: Vec<_> = handles.map(|handle| tokio::spawn(async move { handle.stop().await })).collect();
@@ -186,7 +196,7 @@ impl Group {
         }
     }
 
-    /// Its envelopes are lost from now on, or pass again.
+    /// Starts or stops dropping the Raft messages to and from `member`.
     pub fn isolated(&self, member: u32, is_isolated: bool) {
         let mut isolated = self.isolated.lock().unwrap();
         match is_isolated {
@@ -199,7 +209,7 @@ impl Group {
         *self.running.get(&member)?.started.raft_status.borrow()
     }
 
-    /// The master among these, as it announces itself.
+    /// Returns the member among `candidates` that registers itself as master, if there is exactly one.
     fn master(&self, candidates: &[u32]) -> Option<u32> {
         let mut masters = candidates.iter().copied().filter(|member| {
             let announced = self.running.get(member).map(|running| running.started.registrations.borrow().clone());
@@ -209,10 +219,10 @@ impl Group {
         found.filter(|_| masters.next().is_none())
     }
 
-    /// Waits for one master among these members.
+    /// Waits until exactly one of `candidates` is master, and returns it.
     pub async fn leader(&self, candidates: &[u32]) -> u32 {
         let found = Cell::new(None);
-        until("a leader", || async {
+        until("a leader is elected", || async {
             found.set(self.master(candidates));
             found.get().is_some()
         })
@@ -220,10 +230,10 @@ impl Group {
         found.get().unwrap()
     }
 
-    /// Waits until all logs have the same bytes.
+    /// Waits until the commit logs of all running members are identical.
     pub async fn wait_for_equal_logs(&self) {
         let logs = || self.running.keys().map(|member| commit_log_bytes(&self.root(*member))).collect::<Vec<_>>();
-        until("equal logs", || async {
+        until("the commit logs are identical", || async {
             let logs = logs();
             logs.windows(2).all(|pair| pair[0] == pair[1])
         })
@@ -231,7 +241,7 @@ impl Group {
     }
 }
 
-/// The bytes of a commit log up to the last that is not zero.
+/// Returns the contents of a commit log without its trailing zero bytes.
 pub fn commit_log_bytes(root: &Path) -> Vec<u8> {
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(root.join("commitlog")).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -242,7 +252,7 @@ pub fn commit_log_bytes(root: &Path) -> Vec<u8> {
     bytes
 }
 
-/// Starts one broker with its port for requests.
+/// Starts one broker and opens its request port.
 pub async fn start(
     env: &Env,
     transport: &Arc<Transport>,
@@ -279,7 +289,7 @@ pub async fn start(
     Ok(RunningBroker { started, request_port })
 }
 
-/// Brings envelopes to brokers that are there.
+/// Delivers Raft messages to the running brokers, except messages to or from an isolated member.
 async fn deliver_envelopes(
     mut outgoing: mailbox::Receiver<Envelope>,
     handles: Handles,

@@ -1,4 +1,4 @@
-//! A member that was away while the others deleted what its log needs next.
+//! Test of a member that was offline while the other members deleted the commit log files that it needs to catch up.
 
 use std::path::Path;
 
@@ -10,13 +10,14 @@ use super::group::Group;
 use super::{ALL_MEMBERS, TOPIC, all_except, send_to_new_leader};
 use crate::support::{Outcome, Peer, until};
 
-/// The oldest file of a log, by its name; none when it has just begun anew.
+/// Returns the name of the oldest commit log file, or an empty string if the log was just discarded.
 fn oldest_log_file(root: &Path) -> String {
     let names = std::fs::read_dir(root.join("commitlog")).unwrap().map(|entry| entry.unwrap().file_name());
     names.min().unwrap_or_default().into_string().unwrap()
 }
 
-/// It begins anew by itself, and is waited for until it has everything: before that no other one may be stopped.
+/// The member discards its log and resyncs automatically. It reports that it is catching up until it has the whole log,
+/// because no other member may be stopped before then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_offline_longer_than_retention_resyncs() -> Outcome<()> {
     let peer = Peer::new();
@@ -29,7 +30,7 @@ async fn member_offline_longer_than_retention_resyncs() -> Outcome<()> {
     peer.send(&group.address(leader), TOPIC, &body(0)).await?;
     group.wait_for_equal_logs().await;
     group.kill(offline).await;
-    // Three files of 1 MiB each.
+    // Fill three commit log files of 1 MiB each.
     for number in 1..60 {
         peer.send(&group.address(leader), TOPIC, &body(number)).await?;
     }
@@ -38,7 +39,7 @@ async fn member_offline_longer_than_retention_resyncs() -> Outcome<()> {
         peer.call(&group.address(member), clean).await.is_ok()
             && oldest_log_file(&group.root(member)) > oldest_log_file(&group.root(offline))
     };
-    until("the others delete what comes next", async || {
+    until("the other members delete the files that the offline member needs", async || {
         (has_deleted(leader).await & has_deleted(other).await)
             && oldest_log_file(&group.root(leader)) == oldest_log_file(&group.root(other))
     })
@@ -46,15 +47,15 @@ async fn member_offline_longer_than_retention_resyncs() -> Outcome<()> {
 
     group.start(offline).await?;
     let has_ended = || group.running[&offline].started.join_handle.is_finished();
-    until("it has given its log up", async || has_ended()).await;
+    until("the member stops in order to resync", async || has_ended()).await;
     let replication = group.running[&offline].started.handle.replication_status().unwrap();
     assert!(replication.is_catching_up(), "{replication:?}");
     group.kill(offline).await;
-    // A crash while it removes its log leaves some of the files.
+    // Simulate a crash during the removal of the log, which leaves only some of the files.
     std::fs::remove_file(group.root(offline).join("commitlog").join(oldest_log_file(&group.root(offline))))?;
-    // As its container does.
+    // Restart the member, as its container would.
     group.start(offline).await?;
-    until("it has caught up", async || {
+    until("the member has caught up", async || {
         let replication = group.running[&offline].started.handle.replication_status().unwrap();
         let has_caught_up = oldest_log_file(&group.root(offline)) == oldest_log_file(&group.root(leader))
             && replication.lag_bytes() == Some(0);
@@ -64,7 +65,7 @@ async fn member_offline_longer_than_retention_resyncs() -> Outcome<()> {
     .await;
     group.wait_for_equal_logs().await;
 
-    // Now another one may go, and the queue goes on with the same numbers.
+    // The group now tolerates the loss of another member, and the queue offsets continue without a gap.
     group.kill(leader).await;
     let next = group.leader(&others).await;
     let sent = send_to_new_leader(&peer, &group.address(next), TOPIC, "last").await?;

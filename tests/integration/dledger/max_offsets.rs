@@ -1,4 +1,4 @@
-//! What members that have just started say of the ends of their queues.
+//! Test of the max offsets that DLedger members report right after a restart.
 
 use std::error::Error;
 
@@ -11,7 +11,7 @@ use super::group::Group;
 use super::{ALL_MEMBERS, Producer, TOPIC, response_code};
 use crate::support::{DEADLINE, Outcome, Peer, until};
 
-/// Where queue 0 ends, once the member says so.
+/// Returns the max offset of queue 0, retrying while the member responds with `SYSTEM_BUSY`.
 async fn max_offset(peer: &Peer, address: &str) -> Outcome<i64> {
     let mut query = Command { code: request::GET_MAX_OFFSET, ..Command::default() };
     query.ext.set("topic", TOPIC);
@@ -34,24 +34,25 @@ async fn restarted_member_reports_max_offset_only_once_known() -> Outcome<()> {
     let mut group = Group::new(3, "")?;
     group.start_all().await?;
     let leader = producer.send(&group, &ALL_MEMBERS, 100).await?;
-    // One that was refused may be there all the same.
+    // A message whose send failed may have been stored anyway.
     let expected_range = 100..=i64::try_from(producer.sent)?;
     for member in ALL_MEMBERS {
         group.kill(member).await;
     }
-    // Alone it cannot know. NameServers may name it as the leader for a while.
+    // On its own, the former leader cannot know the committed max offset. Clients may still query it, because
+    // NameServers can list it as the leader for a while.
     group.start(leader).await?;
     let address = group.address(leader);
     let early_query =
         tokio::spawn(async move { max_offset(&Peer::new(), &address).await.map_err(|error| error.to_string()) });
-    until("it has asked for votes", || async {
+    until("the former leader has requested pre-votes", || async {
         group.raft_status(leader).is_some_and(|raft_status| raft_status.role == Role::PreCandidate)
     })
     .await;
     for member in ALL_MEMBERS.into_iter().filter(|member| *member != leader) {
         group.start(member).await?;
         let max_offset = max_offset(&producer.peer, &group.address(member)).await?;
-        assert!(expected_range.contains(&max_offset), "{max_offset} at {member}");
+        assert!(expected_range.contains(&max_offset), "member {member} reports max offset {max_offset}");
     }
     let max_offset = early_query.await??;
     assert!(expected_range.contains(&max_offset), "{max_offset}");

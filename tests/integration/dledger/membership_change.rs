@@ -1,5 +1,6 @@
-//! The steps of docs/deployment/dledger.md that change who is in a DLedger group, with real containers: from three members to five and back, with a restart
-//! of old files in between, and a machine that is replaced. An application sends and consumes all the time.
+//! Tests of the membership change procedures in docs/deployment/dledger.md, with real containers: growing from three
+//! members to five and back, with restarts from an outdated configuration in between, and replacing a machine. An
+//! application keeps sending and consuming throughout.
 
 use std::path::Path;
 
@@ -9,11 +10,11 @@ use mqcontainer::protocol::command::Command;
 use crate::application::Application;
 use crate::support::{Outcome, Peer, Running, configuration, free_port, member_tables, until};
 
-/// One DLedger group, its NameServer in the first container.
+/// One DLedger group. Its NameServer runs in the first container.
 struct Members {
     peer: Peer,
     namesrv: String,
-    /// Where clients reach the members.
+    /// The client port of each member.
     ports: Vec<u16>,
 }
 
@@ -22,7 +23,7 @@ impl Members {
         format!("127.0.0.1:{}", self.ports[member])
     }
 
-    /// `dLegerPeers` with these members.
+    /// Returns the value of `dLegerPeers` that lists `members`.
     fn peer_list(&self, members: &[usize]) -> String {
         let peer = |member: &usize| format!("n{member}-127.0.0.1:{}", self.ports[*member] + 1);
         members.iter().map(peer).collect::<Vec<_>>().join(";")
@@ -32,7 +33,8 @@ impl Members {
         Some(self.peer.route(&self.namesrv, "TBW102").await.ok()?.pop()?.1)
     }
 
-    /// `mqadmin updateBrokerConfig -k dLegerPeers` at these members, the leader last.
+    /// Does what `mqadmin updateBrokerConfig -k dLegerPeers` does, on each of `members` and on the leader last. Returns
+    /// whether all of them accepted the update.
     async fn send_peer_list(&self, peer_list: &str, members: &[usize]) -> bool {
         let command = || Command {
             code: request::UPDATE_BROKER_CONFIG,
@@ -50,14 +52,14 @@ impl Members {
         true
     }
 
-    /// The same until these vote, as the members have it on disk.
+    /// Sends the new peer list repeatedly until every file in `state_files` lists exactly `members` as voters.
     async fn change_voters(&self, members: &[usize], state_files: &[&Path]) {
         let (peer_list, voters) =
             (self.peer_list(members), members.iter().map(|member| format!("n{member}")).collect::<Vec<_>>());
         let voters = format!("\nvoters={}\n", voters.join(";"));
         let is_done =
             || state_files.iter().all(|store| std::fs::read_to_string(store).is_ok_and(|text| text.contains(&voters)));
-        until("the voters are those of the list", || async {
+        until("the voters match the peer list", || async {
             is_done() || {
                 self.send_peer_list(&peer_list, members).await;
                 is_done()
@@ -66,7 +68,7 @@ impl Members {
         .await;
     }
 
-    /// A container with one more member, which has an empty folder and begins as a learner.
+    /// Starts a container with one new member, which has an empty store and begins as a learner.
     async fn join(&self, member: usize, ports: &[u16]) -> Outcome<Running> {
         let (dir, container_ports) = (tempfile::tempdir()?, (free_port(), free_port()));
         let table = member_tables("g", ports, dir.path()).swap_remove(member);
@@ -119,7 +121,8 @@ async fn group_grows_to_five_and_shrinks_to_three_despite_stale_config() -> Outc
     }
     application.wait_for_acks("g", 20).await;
 
-    // The files of the first container have three members still. Only with the two others is there a majority now.
+    // The first container's configuration still lists three members. Once two of its brokers are removed, a majority
+    // exists only if the two new members count.
     let first = Running::from_text(first.stop().await, &text, container_ports, |env| env).await?;
     application.wait_for_acks("g", 5).await;
     for member in [0, 1] {
@@ -130,9 +133,9 @@ async fn group_grows_to_five_and_shrinks_to_three_despite_stale_config() -> Outc
     application.wait_for_acks("g", 5).await;
     wait_until_ready(&first).await;
 
-    // Back: a member goes, then its vote.
+    // Shrink the group: stop a member, then remove it from the voters.
     for member in [4, 3] {
-        joined.pop().ok_or("it has joined")?.stop().await;
+        joined.pop().ok_or("no joined container is left")?.stop().await;
         let state_files = [raft_state_file(&first, 0), raft_state_file(&first, 1), raft_state_file(&first, 2)];
         group.change_voters(&(0..member).collect::<Vec<_>>(), &state_files.each_ref().map(|path| path.as_path())).await;
     }
@@ -160,14 +163,15 @@ async fn member_rejoins_from_another_host_with_an_empty_disk() -> Outcome<()> {
     application.wait_for_acks("g", 20).await;
     wait_until_ready(&first).await;
 
-    // The machine of n2 is lost. The new one has another address.
+    // The machine of n2 is lost. Its replacement has a different address.
     assert_eq!(group.peer.remove_broker_id(&first.admin, "g", 2).await?.code, 0);
     group.ports[2] = free_port();
     let new_container = group.join(2, &group.ports).await?;
     let peer_list = group.peer_list(&[0, 1, 2]);
-    until("the others know where it is", || async { group.send_peer_list(&peer_list, &[0, 1]).await }).await;
+    until("the other members accept the new address", || async { group.send_peer_list(&peer_list, &[0, 1]).await })
+        .await;
     wait_until_ready(&new_container).await;
-    // It counts: without it there is no majority.
+    // Prove that the replacement votes: once n0 is removed, there is no majority without it.
     assert_eq!(group.peer.remove_broker_id(&first.admin, "g", 0).await?.code, 0);
     application.wait_for_acks("g", 20).await;
     application.finish().await.assert_stored_on("g", &group.address(2)).await;

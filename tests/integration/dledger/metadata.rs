@@ -1,4 +1,5 @@
-//! Topics and groups of a DLedger group: what was acknowledged is there at whoever leads, with its settings, and a deleted topic begins anew.
+//! Tests of topic and subscription group metadata in a DLedger group. Every acknowledged change is present on the next
+//! leader, with its settings, and a deleted topic restarts at queue offset 0.
 
 use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
 use mqcontainer::protocol::body::topic::TopicConfig;
@@ -20,7 +21,8 @@ struct AdminClient<'a> {
 }
 
 impl AdminClient<'_> {
-    /// Asks until the group has agreed: on a busy machine a change may not be committed in time, and each of these may be made again.
+    /// Sends `command` to the leader, retrying until the change is committed. On a busy machine a change may time out,
+    /// and all requests used here are idempotent.
     async fn call(&self, command: Command) -> Outcome<Command> {
         let retrying = async {
             loop {
@@ -57,7 +59,7 @@ impl AdminClient<'_> {
         Ok(self.call(command).await?.code)
     }
 
-    /// Queues of a topic; none when it is not there.
+    /// Returns the number of write queues of a topic, or `None` if the topic does not exist.
     async fn queue_count(&self, topic: &str) -> Outcome<Option<i32>> {
         let mut command = Command { code: request::GET_TOPIC_CONFIG, ..Command::default() };
         TopicConfigRequest { topic, logical: None }.encode(&mut command.ext);
@@ -90,7 +92,7 @@ impl AdminClient<'_> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_survives_failover_and_deleted_topic_restarts_at_zero() -> Outcome<()> {
     let peer = Peer::new();
-    // Whoever leads is to lead on until it is killed, on a loaded machine too.
+    // The long election timeout keeps the leader in its role until it is killed, even on a busy machine.
     let mut group = Group::new(3, "flushDiskType = \"SYNC_FLUSH\"\nraft.election_timeout_millis = [2500, 3500]")?;
     group.start_all().await?;
     let first = group.leader(&[0, 1, 2]).await;
@@ -109,9 +111,9 @@ async fn metadata_survives_failover_and_deleted_topic_restarts_at_zero() -> Outc
         (admin.queue_count("made").await?, admin.max_retries("g").await?, admin.queue_count("old").await?),
         (Some(5), 7, None)
     );
-    // Not before the deletion is through, which is not known to be committed when the new leader begins.
+    // The send is refused until the deletion is applied. A new leader does not yet know that the deletion is committed.
     match send_to_new_leader(&peer, &group.address(second), "old", "c").await {
-        // Behind a slow sync it is committed later; the pull below shows its number.
+        // With a slow fsync, the send times out and is committed later. The pull below then verifies its offset.
         Err(error) if response_code(&*error) == Some(response::SYSTEM_ERROR) => {}
         sent => assert_eq!(sent?, QueueOffset(0)),
     }
@@ -119,7 +121,7 @@ async fn metadata_survives_failover_and_deleted_topic_restarts_at_zero() -> Outc
     group.wait_for_equal_logs().await;
     group.stop_all().await;
 
-    // All of them begin with their files, and what the log has behind these.
+    // On restart, each member loads its metadata files and applies the newer changes from its log.
     group.start_all().await?;
     let third = group.leader(&[0, 1, 2]).await;
     let admin = AdminClient { peer: &peer, group: &group, leader: third };
@@ -148,7 +150,7 @@ async fn message_request_mode_is_replicated_and_survives_failover() -> Outcome<(
     };
     let others: Vec<u32> = (0..3).filter(|member| *member != first).collect();
     for member in &others {
-        until("a follower has the mode", || has_pop_mode(group.address(*member))).await;
+        until("the follower has the POP request mode", || has_pop_mode(group.address(*member))).await;
     }
     group.kill(first).await;
     let second = group.leader(&others).await;

@@ -1,5 +1,5 @@
-//! Three members of a DLedger group: they elect a leader, take messages, lose leaders, and lose nothing that was acknowledged. And
-//! a directory that was a master's becomes a member's, and is a master's again.
+//! Tests of a DLedger group of three members: they elect a leader, accept messages and survive the loss of leaders
+//! without losing an acknowledged message. One test converts a master's store into a member's store and back.
 
 mod consumer_offsets;
 mod corruption;
@@ -25,13 +25,13 @@ use crate::support::{DEADLINE, Outcome, Peer, Refused, free_port, until};
 
 const TOPIC: &str = "T";
 
-/// All members.
 const ALL_MEMBERS: [u32; 3] = [0, 1, 2];
 
-/// Whoever leads goes on although the machine stands still for a moment.
+/// An election timeout long enough for the leader to keep its role when the machine stalls briefly.
 const LONG_ELECTION_TIMEOUT: &str = "raft.election_timeout_millis = [2500, 3500]";
 
-/// Sends messages with growing numbers. One that was not acknowledged may be there all the same, so it is sent no second time.
+/// A producer that sends messages with increasing numbers as bodies. It never retries a message, because an
+/// unacknowledged message may have been stored anyway.
 struct Producer {
     peer: Peer,
     sent: usize,
@@ -39,8 +39,8 @@ struct Producer {
 }
 
 impl Producer {
-    /// Sends until `count` more are acknowledged, to whoever of these members leads: on a loaded machine that may change at any time.
-    /// Returns who took the last one.
+    /// Sends until `count` more messages are acknowledged. Each message goes to the current leader among `candidates`,
+    /// which can change at any time on a busy machine. Returns the member that acknowledged the last message.
     async fn send(&mut self, group: &Group, candidates: &[u32], count: usize) -> Outcome<u32> {
         let wanted = self.acknowledged.len() + count;
         tokio::time::timeout(DEADLINE, async {
@@ -65,14 +65,15 @@ impl Producer {
         .await?
     }
 
-    /// Whether a member says that it does not lead.
+    /// Returns whether `member` refuses a send because it is not the leader.
     async fn is_refused(&self, group: &Group, member: u32) -> bool {
         let response = self.peer.send(&group.address(member), TOPIC, "to one that does not lead").await;
         response.is_err_and(|error| response_code(&*error) == Some(response::SERVICE_NOT_AVAILABLE))
     }
 }
 
-/// Sends until it is not refused: a new leader is announced before a majority has answered its first heartbeat.
+/// Sends a message, retrying while it is refused. A new leader is announced before a majority has acknowledged its
+/// first heartbeat, and refuses sends until then.
 async fn send_to_new_leader(peer: &Peer, leader: &str, topic: &str, body: &str) -> Outcome<QueueOffset> {
     let sending = async {
         loop {
@@ -89,7 +90,6 @@ fn is_retryable(error: &(dyn std::error::Error + 'static)) -> bool {
     matches!(response_code(error), Some(response::SERVICE_NOT_AVAILABLE | response::SYSTEM_BUSY))
 }
 
-/// All members but one.
 fn all_except(member: u32) -> Vec<u32> {
     ALL_MEMBERS.into_iter().filter(|other| *other != member).collect()
 }
@@ -103,26 +103,26 @@ async fn survives_leader_loss(flush: &str) -> Outcome<()> {
     let mut group = Group::new(3, &format!("flushDiskType = \"{flush}\""))?;
     group.start_all().await?;
     producer.send(&group, &ALL_MEMBERS, 100).await?;
-    until("the others say that they do not lead", || async {
+    until("the followers refuse sends", || async {
         let others = all_except(group.leader(&ALL_MEMBERS).await);
         producer.is_refused(&group, others[0]).await && producer.is_refused(&group, others[1]).await
     })
     .await;
 
-    // The leader is gone from one moment to the next.
+    // First failover: the leader crashes.
     let first = group.leader(&ALL_MEMBERS).await;
     group.kill(first).await;
     let second = producer.send(&group, &all_except(first), 100).await?;
     group.start(first).await?;
 
-    // The next one hears nobody and nobody hears it: it stops taking messages by itself.
+    // Second failover: the new leader is partitioned from the group and must stop accepting messages on its own.
     group.isolated(second, true);
     producer.send(&group, &all_except(second), 100).await?;
-    until("the old leader knows", || producer.is_refused(&group, second)).await;
+    until("the isolated leader refuses sends", || producer.is_refused(&group, second)).await;
     group.isolated(second, false);
 
-    // And one that is asked to stop.
-    until("the old leader follows", || async {
+    // Third failover: the leader is shut down gracefully.
+    until("the formerly isolated member knows the leader", || async {
         group.raft_status(second).is_some_and(|raft_status| raft_status.leader.is_some())
     })
     .await;
@@ -139,12 +139,12 @@ async fn survives_leader_loss(flush: &str) -> Outcome<()> {
         let (from, current_leader) = (QueueOffset(i64::try_from(read.len())?), group.leader(&ALL_MEMBERS).await);
         match tokio::time::timeout(DEADLINE, producer.peer.pull(&group.address(current_leader), TOPIC, from)).await? {
             Ok(more) => read.extend(more),
-            // It leads no more: a busy machine may change that at any time.
+            // The member is no longer the leader, which can happen at any time on a busy machine.
             Err(error) if is_retryable(&*error) => {}
             Err(error) => return Err(error),
         }
     }
-    // What was answered with a failure may be there all the same; what was acknowledged is, in order.
+    // A message whose send failed may have been stored anyway. Every acknowledged message must be present, in order.
     read.retain(|body| acknowledged.contains(body));
     assert_eq!(read, acknowledged);
     group.stop_all().await;
@@ -161,7 +161,8 @@ async fn sync_flush_group_survives_leader_loss() -> Outcome<()> {
     survives_leader_loss("SYNC_FLUSH").await
 }
 
-/// An ordinary master on the directory of a member.
+/// Runs an ordinary master on the store of `member`, sends the messages numbered `sends`, and checks that the queue
+/// then holds `expected` messages in order.
 async fn run_as_master(group: &Group, member: u32, sends: std::ops::Range<usize>, expected: usize) -> Outcome<()> {
     let dir = group.dir();
     let table = format!(
@@ -187,7 +188,7 @@ async fn run_as_master(group: &Group, member: u32, sends: std::ops::Range<usize>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_converts_from_master_to_dledger_and_back() -> Outcome<()> {
-    // The others learn first: two empty voters could elect one of themselves.
+    // The new members start as learners. As voters with empty logs, the two could elect one of themselves.
     let mut group = Group::new(3, "raft.learners = [\"n1\", \"n2\"]")?;
     run_as_master(&group, 0, 0..50, 50).await?;
     let before = group::commit_log_bytes(&group.root(0));
@@ -200,7 +201,10 @@ async fn store_converts_from_master_to_dledger_and_back() -> Outcome<()> {
     assert_eq!(producer.peer.pull_all(&group.address(0), TOPIC, 100).await?, producer.acknowledged);
     group.wait_for_equal_logs().await;
     group.stop_all().await;
-    assert!(group::commit_log_bytes(&group.root(2)).starts_with(&before), "not a byte of the master's log has changed");
+    assert!(
+        group::commit_log_bytes(&group.root(2)).starts_with(&before),
+        "the master's log must be preserved byte for byte"
+    );
     run_as_master(&group, 0, 100..120, 120).await?;
     run_as_master(&group, 2, 100..110, 110).await?;
     Ok(())

@@ -1,4 +1,5 @@
-//! `mqcontainer bench colocated`: it starts its brokers itself, answers, and leaves nothing behind.
+//! Tests of `mqcontainer bench colocated`, which starts its own brokers, writes a report and removes its temporary
+//! files.
 
 use std::process::{Command, Stdio};
 
@@ -32,12 +33,12 @@ fn starts_its_own_brokers_and_writes_a_report() -> Outcome<()> {
     assert_eq!(std::fs::read_to_string(output.join("colocated.md"))?, report);
     assert!(std::fs::read_to_string(output.join("colocated.svg"))?.contains("<polyline"));
     let json: Value = serde_json::from_slice(&std::fs::read(output.join("colocated.json"))?)?;
-    assert_eq!(json["samples"].as_array().map(Vec::len), Some(12), "six steps of two deployments");
+    assert_eq!(json["samples"].as_array().map(Vec::len), Some(12), "expected six steps for each of two deployments");
     let mut leftovers =
         std::fs::read_dir(std::env::temp_dir())?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     assert_eq!(leftovers.find(|name| name.starts_with(&format!("mqcontainer-bench-{id}-"))), None);
 
-    // A result that is there stays as it is, and that is said before anything is measured.
+    // An existing report is not overwritten, and the error is reported before anything is measured.
     let second_run = run()?.wait_with_output()?;
     let errors = String::from_utf8(second_run.stderr)?;
     assert!(!second_run.status.success() && errors.contains("colocated.md is there"), "{errors}");

@@ -1,4 +1,4 @@
-//! `mqcontainer bench send`: whatever goes wrong in a run is seen in its result.
+//! Tests of `mqcontainer bench send`: every failure during a run must show in its results.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
@@ -10,7 +10,8 @@ use serde_json::Value;
 use crate::child::Child;
 use crate::support::{NO_FAST_FAILURE, Outcome, broker_table, free_port};
 
-/// `mqcontainer bench` in the folder of a container, so that it asks the NameServer that is configured there.
+/// Builds an `mqcontainer bench` command that runs in a container's directory, so that it uses the NameServer
+/// configured there.
 fn bench(dir: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
     command.arg("bench").args(arguments).current_dir(dir).stdin(Stdio::null());
@@ -22,7 +23,8 @@ fn output_text(output: &Output) -> (String, String) {
     (output_text(&output.stdout), output_text(&output.stderr))
 }
 
-/// A load without an end of its own: something happens to the server meanwhile, then Ctrl-C ends it.
+/// A load generator that runs until it is interrupted. A test disturbs the server meanwhile, then ends the run with
+/// SIGINT.
 struct BackgroundLoad {
     process: Process,
     progress: BufReader<ChildStderr>,
@@ -30,7 +32,7 @@ struct BackgroundLoad {
 
 impl BackgroundLoad {
     fn start(server: &Child, extra_args: &[&str]) -> Outcome<BackgroundLoad> {
-        // As pgrep prints them, and this one as a second line.
+        // One process id per line, as pgrep prints them. The test's own id serves as the second line.
         let pids = format!("{}\n{}\n", server.id(), std::process::id());
         let base_args = ["send", "--warmup", "0s", "--duration", "1h", "--json", "result.json", "--server-pid", &pids];
         let mut command = bench(server.dir(), &[&base_args, extra_args].concat());
@@ -41,13 +43,13 @@ impl BackgroundLoad {
         Ok(load)
     }
 
-    /// So many seconds in a row have such a rate.
+    /// Waits until the reported message rate satisfies `is_wanted` for `seconds` consecutive seconds.
     fn wait_for(&mut self, seconds: usize, is_wanted: impl Fn(f64) -> bool) -> Outcome<()> {
         let mut matching_seconds = 0;
         while matching_seconds < seconds {
             let mut line = String::new();
             if self.progress.read_line(&mut line)? == 0 {
-                return Err("the load has ended".into());
+                return Err("the load generator exited early".into());
             }
             let rate = line.split(" messages/s").next().and_then(|before| before.rsplit(' ').next());
             matching_seconds =
@@ -56,7 +58,7 @@ impl BackgroundLoad {
         Ok(())
     }
 
-    /// Exit code, table and JSON.
+    /// Sends SIGINT and returns the exit code, the printed table and the JSON result.
     fn interrupt(mut self, dir: &Path) -> Outcome<(Option<i32>, String, Value)> {
         kill_process(Pid::from_child(&self.process), Signal::INT)?;
         let mut rest = String::new();
@@ -68,7 +70,7 @@ impl BackgroundLoad {
 }
 
 fn u64_at(json: &Value, pointer: &str) -> u64 {
-    json.pointer(pointer).and_then(Value::as_u64).unwrap_or_else(|| panic!("{pointer} in {json:#}"))
+    json.pointer(pointer).and_then(Value::as_u64).unwrap_or_else(|| panic!("no number at {pointer} in {json:#}"))
 }
 
 #[test]
@@ -84,12 +86,12 @@ fn a_stalled_server_is_reported_with_open_requests_on_every_connection() -> Outc
     })?;
     kill_process(id, Signal::CONT)?;
     assert_eq!(code, Some(0), "{table}");
-    // One on each of three connections to each of two brokers.
+    // One request is open on each of the three connections to each of the two brokers.
     assert_eq!(u64_at(&json, "/result/open_at_end/requests"), 6, "{table}");
     assert!(u64_at(&json, "/result/latency/max_us") > 500_000, "{table}");
     let names = json["brokers"].as_array().unwrap().iter().map(|broker| broker["name"].as_str().unwrap());
     assert_eq!(names.collect::<Vec<_>>(), ["b0", "b1"]);
-    // On a busy machine the first requests are given up before the end.
+    // On a busy machine, the first requests time out before the run ends.
     let is_reported = ["\nopen at the end  ", "no answer in time"].iter().any(|phrase| table.contains(phrase));
     assert!(is_reported && table.contains("\nb1  "), "{table}");
     Ok(())
@@ -176,7 +178,8 @@ fn a_configuration_after_bench_is_ignored_with_a_warning() -> Outcome<()> {
         assert!(run(server.dir(), arguments).contains(WARNING), "{arguments}");
     }
 
-    // Before `bench`, the file names the NameServer. The other commands take it on either side.
+    // Before `bench`, `-c` selects the file from which the NameServer address is read. The other subcommands accept
+    // `-c` on either side.
     let (other_dir, file) = (tempfile::tempdir()?, server.dir().join("container.toml"));
     let errors = run(other_dir.path(), &format!("-c {} bench send --warmup 0s --messages 10", file.display()));
     assert!(!errors.contains(WARNING), "{errors}");

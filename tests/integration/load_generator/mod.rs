@@ -1,4 +1,4 @@
-//! The load generator as a user calls it: processes of the program, whose output is read.
+//! Tests of the load generator. They run the binary as a user would and check its output.
 
 mod colocated;
 mod load;

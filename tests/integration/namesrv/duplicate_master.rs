@@ -1,4 +1,5 @@
-//! Two masters of one name: which of them clients find, and what the other one hears.
+//! Tests of two masters that register under the same broker name: the NameServer keeps one in its routes and informs
+//! the other.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,12 +13,12 @@ use mqcontainer::remoting::{self, Connection, ReplySlot, Request, Service};
 
 use crate::namesrv::harness::{DEADLINE, Harness, NameServer, registration_body, request};
 
-/// A broker as far as a NameServer asks it.
+/// A fake broker that implements only the requests that a NameServer sends to brokers.
 struct FakeBroker {
     address: SocketAddr,
-    /// What it was told oneway.
+    /// The oneway requests that the broker has received.
     pushes: Receiver<Command>,
-    /// Whether it takes requests and answers none.
+    /// While set, the broker accepts requests but never responds.
     hangs: Arc<AtomicBool>,
 }
 
@@ -87,7 +88,8 @@ async fn register(harness: &Harness, server: &NameServer, address: SocketAddr, i
     harness.call(server, Command { body: body.encode().into(), ..command }).await
 }
 
-/// Registers `first`, then `second`, and says who is the master and what the second one heard.
+/// Registers `first` and then `second` as master. If `id` is positive, `second` registers as a slave with that id
+/// beforehand. Returns whether `second` ends up as the master, and the response to its registration.
 async fn register_both(
     first: SocketAddr,
     second: SocketAddr,
@@ -117,7 +119,8 @@ async fn master_with_longer_uptime_wins() {
     assert!(!is_new && response.code == 1 && remark.contains(&old.address.to_string()), "{remark}");
     assert_eq!(response.ext.get("masterAddr").map(str::to_owned), Some(old.address.to_string()));
 
-    // A NameServer that has just started hears of the new one first; that one is told to ask again.
+    // On a freshly started NameServer the newer master may register first. It is then notified so that it registers
+    // again.
     let (is_old, response) = register_both(new.address, old.address, &harness, (0, 0)).await;
     assert!(is_old && response.code == 0, "{:?}", response.remark);
     let push = tokio::time::timeout(DEADLINE, new.pushes.recv()).await.unwrap().unwrap();
@@ -127,7 +130,7 @@ async fn master_with_longer_uptime_wins() {
 #[tokio::test]
 async fn longer_log_wins_when_uptimes_are_similar() {
     let harness = Harness::new();
-    // Both hosts were without power, and that of the old copy was faster.
+    // Both hosts lost power, and the host with the stale replica came back first.
     let mut stale = FakeBroker::start(&harness, (MINUTE, 100), true);
     let master = FakeBroker::start(&harness, (SECOND, 500), true);
     let (is_master, response) = register_both(stale.address, master.address, &harness, (0, 0)).await;
@@ -150,7 +153,8 @@ async fn unresponsive_master_stays_registered_and_the_other_retries() {
     master.hangs.store(true, Ordering::Relaxed);
     let response = register(&harness, &server, stale.address, 0, 0).await;
     let (remark, master_address) = (response.remark.unwrap_or_default(), response.ext.get("masterAddr"));
-    // Named a master, it would stay out after a minute; but perhaps that one never comes back.
+    // If the response named a master, this broker would give up its role after a minute. It is asked to retry instead,
+    // because the unresponsive master may never come back.
     assert!(response.code == 2 && master_address.is_none() && remark.ends_with("try again"), "{remark}");
     let members = request(code::GET_BROKER_MEMBER_GROUP, &[("clusterName", "c"), ("brokerName", "a")]);
     let members = harness.call_formatted(&server, members).await;
@@ -173,10 +177,10 @@ async fn moved_or_promoted_master_is_accepted_at_once() {
     };
     let demoted = FakeBroker::start(&harness, (HOUR, 500), false);
     for (case, previous_master, id_and_state_version) in [
-        ("its old place is gone, and its connection is not", closed_address, (0, 0)),
+        ("the old address is unreachable, but its connection is still open", closed_address, (0, 0)),
         ("the old master is a slave now", demoted.address, (0, 0)),
-        ("it was a slave, and was elected", old.address, (1, 0)),
-        ("its epoch is newer", old.address, (0, 1)),
+        ("the new master is a slave that was elected", old.address, (1, 0)),
+        ("the new master has a newer epoch", old.address, (0, 1)),
     ] {
         let (is_new, response) = register_both(previous_master, new.address, &harness, id_and_state_version).await;
         assert!(is_new && response.code == 0, "{case}: {:?}", response.remark);

@@ -1,4 +1,4 @@
-//! A NameServer on a free port, and a client for it.
+//! Test harness: a NameServer on a free port, and a client for it.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,7 +12,7 @@ use mqcontainer::protocol::body::topic::TopicConfig;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::remoting::{self, Client, Limits, Transport};
 
-/// Longest wait for anything that must happen; never a measure of speed.
+/// Upper bound on any wait for something that must happen. It detects hangs and does not measure speed.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
 pub struct Harness {
@@ -41,7 +41,7 @@ impl Harness {
         Harness { env, transport, client }
     }
 
-    /// Starts a NameServer with its files in `home`; port 0 takes a free one.
+    /// Starts a NameServer with its files in `home`. Port 0 selects a free port.
     pub async fn start_name_server(&self, home: &Path, port: u16, settings: Settings) -> NameServer {
         let options = Options { kv_config: home.join("kvConfig.json"), settings, limits: namesrv::Limits::default() };
         let handle = namesrv::start(options, &self.env, &self.transport).await.unwrap();
@@ -52,12 +52,12 @@ impl Harness {
         NameServer { address, handle, listener_tasks }
     }
 
-    /// Asks and waits.
+    /// Sends a request and waits for its response.
     pub async fn call(&self, server: &NameServer, command: Command) -> Command {
         self.client.call(&server.address.to_string(), command, DEADLINE).await.unwrap()
     }
 
-    /// Code, remark, fields and body of an answer as one text.
+    /// Sends a request and returns the response's code, remark, fields and body as one string.
     pub async fn call_formatted(&self, server: &NameServer, command: Command) -> String {
         format_response(&self.call(server, command).await)
     }
@@ -71,7 +71,7 @@ impl NameServer {
     }
 }
 
-/// A request without body.
+/// Builds a request with the given header fields and no body.
 pub fn request(code: i32, fields: &[(&str, &str)]) -> Command {
     let mut command = Command { code, ..Command::default() };
     for (name, value) in fields {
@@ -93,7 +93,7 @@ pub fn format_response(response: &Command) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(" | ")
 }
 
-/// The body of a registration with these topics.
+/// Builds the body of a broker registration with the topics `names` and the data version `version`.
 pub fn registration_body(version: i64, names: &[&str]) -> RegisterBrokerBody {
     let mut body = RegisterBrokerBody::default();
     let wrapper = &mut body.topic_config_serialize_wrapper;

@@ -1,7 +1,8 @@
-//! The NameServer and the registrar over real sockets on the loopback address.
+//! Tests of the NameServer and the registrar over real loopback sockets.
 //!
-//! `requests`: codes, fields and bodies as tools send them. `registrar`: brokers and NameServers that come and go.
-//! `rivals`: two masters of one name.
+//! - `requests`: request codes, fields and bodies as admin tools send them.
+//! - `registrar`: registration while brokers and NameServers start and stop.
+//! - `duplicate_master`: two masters with the same broker name.
 
 mod duplicate_master;
 mod harness;

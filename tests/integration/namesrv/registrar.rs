@@ -1,4 +1,4 @@
-//! Brokers and NameServers that come and go.
+//! Tests of broker registration while brokers and NameServers start and stop.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ async fn brokers_register_everywhere_despite_an_unreachable_name_server() {
     let harness = Harness::new();
     let one = harness.start_name_server(home.path(), 0, Settings::default()).await;
     let two = harness.start_name_server(home.path(), 0, Settings::default()).await;
-    // A port that was free a moment ago.
+    // The unreachable NameServer is a port that was bound and released again.
     let absent = mqcontainer::remoting::bind(([127, 0, 0, 1], 0).into(), 1).unwrap().local_addr().to_string();
     let list = [one.address.to_string(), absent.clone(), two.address.to_string()];
     let registrar = Registrar::start(&list, &harness.env, &harness.transport);
@@ -64,7 +64,7 @@ async fn brokers_register_everywhere_despite_an_unreachable_name_server() {
     assert_eq!((absent.reachable, absent.last_success, absent.registered.len()), (Some(false), None, 0));
     assert!(absent.last_error.is_some());
 
-    // A new topic is there when the wait ends.
+    // A new topic is registered by the time `update_and_wait` returns.
     registrar.update_and_wait(registration("a", 2, &["T", "U", "W"])).await;
     for server in [&one, &two] {
         assert_eq!(topic_list(&harness, server).await, "0 | {\"topicList\":[\"T\",\"U\",\"V\",\"W\"]}");
@@ -118,18 +118,19 @@ async fn process_exit_removes_its_brokers_from_routes() {
         registrar.update_and_wait(registration(name, 1, &["T", "U"])).await;
     }
     wait_for_registered(&registrar, &[(&server, 3)]).await;
-    // Connections close without a word, as when the process dies.
+    // Close the connections without unregistering, as when the process dies.
     container.env.tasks.cancel();
     let gone = async {
         while topic_list(&harness, &server).await != "0 | {\"topicList\":[]}" {
             tokio::task::yield_now().await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, gone).await.is_ok(), "some brokers stayed");
+    assert!(tokio::time::timeout(DEADLINE, gone).await.is_ok(), "some brokers are still registered");
     server.stop().await;
 }
 
-/// A member of group `a` that asks for the others once an hour, unless it is told to.
+/// Builds the registration of a member of the broker group `a`. It queries the member list only once an hour, unless
+/// the test triggers a query.
 fn member(id: i64, pre_online: bool, old_name_servers: bool) -> Registration {
     let group = Membership {
         joining: pre_online,
@@ -162,7 +163,7 @@ async fn wait_for_members(registrar: &Registrar, requester: &Registration, ids: 
         }
     };
     let waited = tokio::time::timeout(DEADLINE, waiting).await;
-    assert!(waited.is_ok(), "wanted {ids:?}: {:?}", registrar.members().borrow());
+    assert!(waited.is_ok(), "expected members {ids:?}, found {:?}", registrar.members().borrow());
 }
 
 #[tokio::test]
@@ -170,7 +171,7 @@ async fn members_discover_each_other_with_old_and_new_name_servers() {
     for old_name_servers in [false, true] {
         let home = tempfile::tempdir().unwrap();
         let harness = Harness::new();
-        // The second shows a slave as master, but not to those who ask for the group.
+        // The second NameServer lists a slave as acting master in routes, but must not do so in the member list.
         let mut settings = Settings::default();
         settings.rules.support_acting_master = true;
         let one = harness.start_name_server(home.path(), 0, Settings::default()).await;
@@ -190,7 +191,7 @@ async fn members_discover_each_other_with_old_and_new_name_servers() {
         registrar.remove(&member(0, false).identity).await;
         wait_for_members(&registrar, &slave, &[1]).await;
 
-        // The last answer stays when nobody answers any more.
+        // The last known member list is kept when no NameServer responds.
         one.stop().await;
         two.stop().await;
         wait_for_members(&registrar, &slave, &[1]).await;

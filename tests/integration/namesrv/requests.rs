@@ -1,4 +1,4 @@
-//! Every code once, as tools and brokers send it.
+//! Tests of each NameServer request code, sent as admin tools and brokers send it.
 
 use mqcontainer::namesrv::{Rules, Settings};
 use mqcontainer::protocol::codes::request as code;
@@ -14,7 +14,7 @@ fn register() -> Command {
     Command { body: registration_body(1, &["T", "U"]).encode().into(), ..command }
 }
 
-/// Sends the requests in order to a NameServer of its own and compares all answers.
+/// Sends the requests in order to a new NameServer and compares each response with the expected text.
 async fn check(settings: Settings, exchanges: &[(Command, &str)]) {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();
@@ -27,7 +27,8 @@ async fn check(settings: Settings, exchanges: &[(Command, &str)]) {
     server.stop().await;
 }
 
-const ROUTE: &str = "0 | {\"brokerDatas\":[{\"brokerAddrs\":{\"0\":\"h:1\"},\"brokerName\":\"a\",\"cluster\":\"c\",\"enableActingMaster\":false}],\"filterServerTable\":{},\"queueDatas\":[{\"brokerName\":\"a\",\"perm\":6,\"readQueueNums\":4,\"topicSysFlag\":0,\"writeQueueNums\":4}]}";
+const ROUTE: &str = "0 | \
+     {\"brokerDatas\":[{\"brokerAddrs\":{\"0\":\"h:1\"},\"brokerName\":\"a\",\"cluster\":\"c\",\"enableActingMaster\":false}],\"filterServerTable\":{},\"queueDatas\":[{\"brokerName\":\"a\",\"perm\":6,\"readQueueNums\":4,\"topicSysFlag\":0,\"writeQueueNums\":4}]}";
 const NO_ROUTE: &str = "17 | No topic route info in name server for the topic: T";
 
 #[tokio::test]
@@ -101,7 +102,8 @@ async fn tools_list_and_change_topics() {
             ),
             (
                 request(code::GET_BROKER_CLUSTER_INFO, &[]),
-                "0 | {\"brokerAddrTable\":{\"a\":{\"brokerAddrs\":{\"0\":\"h:1\"},\"brokerName\":\"a\",\"cluster\":\"c\",\"enableActingMaster\":false}},\"clusterAddrTable\":{\"c\":[\"a\"]}}",
+                "0 | \
+                 {\"brokerAddrTable\":{\"a\":{\"brokerAddrs\":{\"0\":\"h:1\"},\"brokerName\":\"a\",\"cluster\":\"c\",\"enableActingMaster\":false}},\"clusterAddrTable\":{\"c\":[\"a\"]}}",
             ),
             (request(code::WIPE_WRITE_PERM_OF_BROKER, &[("brokerName", "a")]), "0 | wipeTopicCount=2"),
             (request(code::ADD_WRITE_PERM_OF_BROKER, &[("brokerName", "a")]), "0 | addTopicCount=2"),
@@ -202,7 +204,7 @@ async fn kv_config_survives_restart_and_corruption_is_reported() {
 async fn kv_change_that_cannot_be_saved_returns_an_error() {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();
-    // A folder where the file belongs.
+    // A directory at the path of the file makes the write fail.
     let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
     std::fs::create_dir_all(home.path().join("kvConfig.json/in-the-way")).unwrap();
     let put = request(code::PUT_KV_CONFIG, &[("namespace", "n"), ("key", "k"), ("value", "v")]);
@@ -222,7 +224,7 @@ async fn name_servers_sharing_a_file_do_not_overwrite_each_other() {
     let refused = harness.call_formatted(&second, put("other")).await;
     assert!(refused.starts_with("1 | ") && refused.ends_with("give this one its own with kvConfigPath"), "{refused}");
     first.stop().await;
-    // What it has in memory is older than the file.
+    // The second NameServer's copy in memory is now older than the file.
     let refused = harness.call_formatted(&second, put("other")).await;
     assert!(refused.contains("has changed this file since this one read it: start this one again"), "{refused}");
     let saved = || std::fs::read_to_string(home.path().join("kvConfig.json")).unwrap();
@@ -232,7 +234,11 @@ async fn name_servers_sharing_a_file_do_not_overwrite_each_other() {
     let first = harness.start_name_server(home.path(), 0, Settings::default()).await;
     let second = harness.start_name_server(home.path(), 0, Settings::default()).await;
     first.stop().await;
-    assert_eq!(harness.call_formatted(&second, put("other")).await, "0", "nothing was written since it began");
+    assert_eq!(
+        harness.call_formatted(&second, put("other")).await,
+        "0",
+        "the file has not changed since this NameServer started"
+    );
     assert_eq!(saved(), "{\"configTable\":{\"n\":{\"k\":\"v\",\"other\":\"v\"}}}");
     second.stop().await;
 }
@@ -258,11 +264,11 @@ async fn wiped_write_permission_survives_restart() {
     run(&[], &read_only_route).await;
     run(&[(add(), "0 | addTopicCount=2")], ROUTE).await;
     run(&[], ROUTE).await;
-    // A damaged file costs what is in it, no more.
+    // A corrupt file loses the saved permissions, but the NameServer still starts.
     std::fs::write(&file, "[\"a").unwrap();
     run(&[], ROUTE).await;
 
-    // Without a folder it holds until the end, as in Java.
+    // If the directory cannot be created, the change lasts only until shutdown, as in Java.
     let blocked_dir = home.path().join("nowhere");
     let server = harness.start_name_server(&blocked_dir, 0, Settings::default()).await;
     std::fs::write(&blocked_dir, "a file").unwrap();
@@ -303,7 +309,7 @@ async fn members_are_notified_of_min_broker_id_change() {
     server.stop().await;
 }
 
-/// A port that keeps what it is sent.
+/// A fake slave that records the requests it receives.
 struct FakeSlave {
     address: std::net::SocketAddr,
     pushes: tokio::sync::Mutex<mqcontainer::env::mailbox::Receiver<Command>>,

@@ -1,4 +1,5 @@
-//! Limits pause, refuse or close, and what is paused goes on.
+//! Tests of backpressure: a limit pauses reading, rejects a request or closes the connection, and a paused connection
+//! resumes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +19,7 @@ async fn requests_in_flight_pause_reading() {
     let commands: Vec<_> = (0..100).map(|n| request(HOLD, n, b"held")).collect();
     peer.send_bytes(&encode_frames(&commands)).await;
     for round in 0..10 {
-        until("ten are held", || server.service.held() == 10).await;
+        until("ten requests are held", || server.service.held() == 10).await;
         server.assert_serves_new_client().await;
         assert_eq!(server.service.held(), 10);
         server.service.release(10);
@@ -36,7 +37,10 @@ async fn oneways_in_flight_pause_reading_too() {
     let commands: Vec<_> = (0..30).map(|n| oneway(HOLD, n)).chain([request(ECHO, 30, b"last")]).collect();
     peer.send_bytes(&encode_frames(&commands)).await;
     for dispatched in [10, 20, 30] {
-        until("ten more", || server.service.oneways.load(Ordering::SeqCst) == dispatched).await;
+        until("ten more oneway requests are dispatched", || {
+            server.service.oneways.load(Ordering::SeqCst) == dispatched
+        })
+        .await;
         server.service.release(10);
     }
     peer.expect_echo(30, b"last").await;
@@ -48,15 +52,15 @@ async fn bytes_in_flight_pause_all_readers_and_wake_them() {
     let mut first = server.peer().await;
     let mut second = server.peer().await;
     first.send_bytes(&encode_frames(&[request(HOLD, 1, &[1; 1500]), request(HOLD, 2, &[2; 1500])])).await;
-    until("two are held", || server.service.held() == 2).await;
+    until("two requests are held", || server.service.held() == 2).await;
     let read = server.count(|c| &c.bytes_in);
     second.send(&request(HOLD, 3, &[3; 1500])).await;
-    until("the third is read", || server.count(|c| &c.bytes_in) > read).await;
+    until("the third request is read", || server.count(|c| &c.bytes_in) > read).await;
     assert_eq!(server.service.held(), 2);
     server.service.release(2);
     first.expect_echo(1, &[1; 1500]).await;
     first.expect_echo(2, &[2; 1500]).await;
-    until("the third is held", || server.service.held() == 1).await;
+    until("the third request is held", || server.service.held() == 1).await;
     server.service.release(1);
     second.expect_echo(3, &[3; 1500]).await;
     assert_eq!(server.transport.request_bytes(), 0);
@@ -68,18 +72,19 @@ async fn reading_pauses_for_a_peer_that_does_not_read() {
     let limits = Limits { outbox_pause_bytes: 1 << 20, idle: Duration::from_millis(500), ..Limits::default() };
     let server = Server::start(limits);
     let mut peer = server.peer().await;
-    // 1000 answers would be 250 MiB; small requests, so that the client is not stopped by its own send buffer.
+    // The 1000 responses would total 250 MiB. The requests are small, so that the client does not block on its own send
+    // buffer.
     let commands: Vec<_> = (0..1000).map(|n| blob(n, BLOB_BYTES)).collect();
     peer.send_bytes(&encode_frames(&commands)).await;
     let mut peak = 0;
-    until("it is closed", || {
+    until("the slow peer's connection is closed", || {
         peak = peak.max(server.transport.outbound_bytes());
         server.counters().closed(CloseReason::SlowPeer) == 1
     })
     .await;
-    // The pause, and the answers that are handed out between two looks at it.
-    assert!((1 << 20..100 * BLOB_BYTES).contains(&peak), "{peak} bytes were waiting");
-    assert!(server.count(|c| &c.frames_in) < 1000, "reading stopped");
+    // The peak is the pause threshold plus the responses queued between two checks of that threshold.
+    assert!((1 << 20..100 * BLOB_BYTES).contains(&peak), "{peak} bytes were queued");
+    assert!(server.count(|c| &c.frames_in) < 1000, "the server should have stopped reading");
     assert_eq!(server.transport.outbound_bytes(), 0);
     server.assert_serves_new_client().await;
 }
@@ -90,9 +95,9 @@ async fn outbox_overflow_closes_the_connection() {
     let mut peer = server.peer().await;
     let commands: Vec<_> = (0..100).map(|n| request(HOLD, n, &[n as u8; 100_000])).collect();
     peer.send_bytes(&encode_frames(&commands)).await;
-    until("all are held", || server.service.held() == 100).await;
+    until("all requests are held", || server.service.held() == 100).await;
     server.service.release(100);
-    until("it is closed", || server.counters().closed(CloseReason::SlowPeer) == 1).await;
+    until("the slow peer's connection is closed", || server.counters().closed(CloseReason::SlowPeer) == 1).await;
     assert_eq!((server.transport.outbound_bytes(), server.transport.request_bytes()), (0, 0));
     server.assert_serves_new_client().await;
 }
@@ -103,14 +108,14 @@ async fn a_peer_that_reads_late_gets_everything() {
     let mut peer = server.peer().await;
     let commands: Vec<_> = (0..200).map(|n| blob(n, 100_000)).collect();
     peer.send_bytes(&encode_frames(&commands)).await;
-    until("answers wait", || server.transport.outbound_bytes() > 100_000).await;
+    until("responses are queued", || server.transport.outbound_bytes() > 100_000).await;
     for n in 0..200 {
-        let response = peer.receive().await.expect("an answer");
+        let response = peer.receive().await.expect("the server should respond");
         assert_eq!((response.opaque, response.body.len()), (n, 100_000));
     }
 }
 
-/// Consumers that ask for far more than may wait for them, and read steadily.
+/// Consumers request far more data than the server may queue for them, but they read steadily.
 #[tokio::test]
 async fn steady_reader_receives_all_responses() {
     const PEERS: usize = 8;
@@ -129,17 +134,18 @@ async fn steady_reader_receives_all_responses() {
     let mut peak = 0;
     for _ in 0..RESPONSES {
         for peer in &mut peers {
-            let response = peer.receive().await.expect("nobody is cut off");
+            let response = peer.receive().await.expect("no connection should be closed");
             assert_eq!((response.code, response.body.len()), (0, BYTES));
             peak = peak.max(server.transport.outbound_bytes());
         }
     }
-    // The limit, and an answer for each that may have been read at the same time.
-    assert!(peak <= (4 << 20) + PEERS * BYTES, "{peak} bytes were waiting");
+    // The peak is the limit plus one response per peer, because their reads may have started at the same time.
+    assert!(peak <= (4 << 20) + PEERS * BYTES, "{peak} bytes were queued");
     assert_eq!((server.transport.outbound_bytes(), server.transport.request_bytes()), (0, 0));
 }
 
-/// Nobody knew how long its messages are when the first reads for it began; then something small is answered beside them.
+/// The size of the responses is unknown when the first reads start, so together they exceed the outbox limit. A small
+/// response queued after them must not get the connection closed.
 #[tokio::test]
 async fn unexpectedly_large_responses_do_not_mark_a_peer_slow() {
     const READS: i32 = 16;
@@ -150,11 +156,11 @@ async fn unexpectedly_large_responses_do_not_mark_a_peer_slow() {
     let body = vec![7; BYTES];
     let reads: Vec<_> = (0..READS).map(|n| request(READ_HELD, n, &body)).collect();
     peer.send_bytes(&encode_frames(&reads)).await;
-    until("all reads have begun", || server.service.held() == 16).await;
+    until("all reads have started", || server.service.held() == 16).await;
     peer.send(&request(HOLD, READS, b"small")).await;
-    until("the small one is held", || server.service.held() == 17).await;
+    until("the small request is held", || server.service.held() == 17).await;
     server.service.release(16);
-    assert!(server.transport.outbound_bytes() > 16 << 20, "the peer has taken none of them");
+    assert!(server.transport.outbound_bytes() > 16 << 20, "the responses should still be queued");
     server.service.release(1);
     server.service.only_connection().push(oneway(ECHO, 0)).unwrap();
     for n in 0..READS {
@@ -165,7 +171,7 @@ async fn unexpectedly_large_responses_do_not_mark_a_peer_slow() {
     assert_eq!(server.counters().closed(CloseReason::SlowPeer), 0);
 }
 
-/// One that reads nothing keeps its room until it is closed, and the others theirs.
+/// A peer that never reads holds its share of the outbound buffer until it is closed. Other peers keep their shares.
 #[tokio::test]
 async fn stalled_reader_is_closed_while_others_continue() {
     let limits = Limits { outbound_bytes: 2 << 20, idle: Duration::from_millis(500), ..Limits::default() };
@@ -173,15 +179,15 @@ async fn stalled_reader_is_closed_while_others_continue() {
     let commands: Vec<_> = (0..100).map(|n| sized_request(READ, n, 400_000)).collect();
     let mut stalled_peer = server.peer().await;
     stalled_peer.send_bytes(&encode_frames(&commands)).await;
-    until("answers wait", || server.transport.outbound_bytes() > 0).await;
+    until("responses are queued", || server.transport.outbound_bytes() > 0).await;
     let mut reading_peer = server.peer().await;
     reading_peer.send_bytes(&encode_frames(&commands)).await;
     for n in 0..100 {
         assert_eq!(reading_peer.receive().await.map(|answer| answer.body.len()), Some(400_000), "{n}");
     }
-    until("it is closed", || server.counters().closed(CloseReason::SlowPeer) == 1).await;
+    until("the stalled peer's connection is closed", || server.counters().closed(CloseReason::SlowPeer) == 1).await;
     drop(reading_peer);
-    until("nothing is left", || server.transport.request_bytes() == 0).await;
+    until("all request memory is released", || server.transport.request_bytes() == 0).await;
     assert_eq!(server.transport.outbound_bytes(), 0);
 }
 
@@ -198,7 +204,7 @@ async fn connections_beyond_the_limit_are_closed_at_once() {
     server.peer().await.expect_closed().await;
     assert_eq!((server.count(|c| &c.refused), server.transport.open_connections()), (1, 3));
     drop(peers.pop());
-    until("there is room", || server.transport.open_connections() == 2).await;
+    until("the server is below its connection limit", || server.transport.open_connections() == 2).await;
     server.assert_serves_new_client().await;
 }
 
@@ -227,14 +233,15 @@ async fn a_busy_broker_refuses_sends_and_still_takes_heartbeats() {
     peer.expect_echo(1, b"message").await;
     assert_eq!((admission.in_flight(Lane::Send), admission.refused(Lane::Send)), ((0, 0), 1));
     peer.send(&request(SEND, 5, b"again")).await;
-    until("it is admitted", || server.service.held() == 1).await;
+    until("the new send is admitted", || server.service.held() == 1).await;
     drop(peer);
-    until("it is closed", || server.count(|c| &c.active) == 0).await;
+    until("the connection is closed", || server.count(|c| &c.active) == 0).await;
     server.service.release(1);
     assert_eq!(admission.in_flight(Lane::Send), (0, 0));
 }
 
-/// Brokers whose disks hang answer no send. However many they are, one more has room.
+/// A broker with a hung disk never responds to sends. However many brokers hang, a healthy one must still have capacity
+/// for requests.
 #[tokio::test]
 async fn hung_brokers_leave_capacity_for_others() {
     const HUNG: usize = 5;
@@ -254,7 +261,7 @@ async fn hung_brokers_leave_capacity_for_others() {
     for port in &ports[..HUNG] {
         let mut peer = Peer::connect(port.address()).await;
         peer.send_bytes(&encode_frames(&sends)).await;
-        // Those that are let in are never answered.
+        // Admitted sends never get a response, so the first response is a rejection.
         let response = peer.receive().await.unwrap();
         assert_eq!(response.code, 2, "{:?}", response.remark);
         hung_peers.push(peer);
@@ -265,5 +272,5 @@ async fn hung_brokers_leave_capacity_for_others() {
     for n in 0..3 {
         healthy.send(&request(SEND, n, &[0; 100_000])).await;
     }
-    until("its sends are let in", || server.service.held() == held + 3).await;
+    until("the healthy broker's sends are admitted", || server.service.held() == held + 3).await;
 }

@@ -1,4 +1,4 @@
-//! Requests from the server to its clients, and outgoing connections.
+//! Tests of requests from the server to its clients, and of outgoing connections.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use mqcontainer::remoting::{CallError, Client, CloseReason, Connection, Limits, 
 
 use crate::remoting::harness::*;
 
-/// A peer that has introduced itself, and the server's handle to it.
+/// Connects a peer and exchanges one request. Returns the peer and the server's handle to its connection.
 async fn connected_peer(server: &Server) -> (Peer, Connection) {
     let mut peer = server.peer().await;
     peer.send(&request(ECHO, 1, b"")).await;
@@ -49,7 +49,7 @@ async fn calls_fail_on_timeout_limit_and_close() {
     let timeout = Duration::from_millis(20);
     let timed_out = with_deadline(call(&connection, timeout)).await.unwrap();
     assert_eq!(timed_out, Err(CallError::Timeout { remote: connection.remote(), timeout }));
-    // The late answer harms nobody.
+    // A response that arrives after the timeout is ignored.
     let received = peer.receive().await.unwrap();
     peer.send_bytes(&encode_frames(&[
         Command { flag: FLAG_RESPONSE, ..request(0, received.opaque, b"") },
@@ -114,7 +114,7 @@ async fn callers_of_one_address_share_a_connection() {
     }
     assert_eq!(server.count(|c| &c.accepted), 1);
     client.oneway(&address, request(ECHO, 0, b"")).await.unwrap();
-    until("the oneway arrives", || server.service.oneways.load(Ordering::SeqCst) == 1).await;
+    until("the oneway request arrives", || server.service.oneways.load(Ordering::SeqCst) == 1).await;
     tasks.cancel();
     with_deadline(tasks.ended()).await;
     assert_eq!(transport.open_connections(), 0);
@@ -129,7 +129,7 @@ async fn client_reconnects_after_disconnect() {
         with_deadline(client.call(&address, request(ECHO, 0, b""), DEADLINE)).await.unwrap();
         assert_eq!(server.count(|c| &c.accepted), round);
         server.service.only_connection().close("test");
-        until("the client has noticed", || client.counters().active.load(Ordering::SeqCst) == 0).await;
+        until("the client notices the disconnect", || client.counters().active.load(Ordering::SeqCst) == 0).await;
     }
 }
 
@@ -164,7 +164,7 @@ async fn a_server_calls_its_client_over_the_clients_connection() {
     let response = with_deadline(connection.call(request(ECHO, 0, b"from above"), DEADLINE)).await.unwrap();
     assert_eq!(response.body.to_bytes(), b"from above".as_slice());
     connection.push(request(40, 0, b"")).unwrap();
-    until("the notice arrives", || client_service.oneways.load(Ordering::SeqCst) == 1).await;
+    until("the notification arrives", || client_service.oneways.load(Ordering::SeqCst) == 1).await;
 }
 
 #[tokio::test]
@@ -172,6 +172,6 @@ async fn idle_outgoing_connections_are_closed() {
     let server = Server::start(Limits::default());
     let (client, _tasks, transport) = client(Limits { idle: Duration::from_millis(100), ..Limits::default() }, None);
     with_deadline(client.call(&server.address().to_string(), request(ECHO, 0, b""), DEADLINE)).await.unwrap();
-    until("it is closed", || client.counters().closed(CloseReason::Idle) == 1).await;
+    until("the idle connection is closed", || client.counters().closed(CloseReason::Idle) == 1).await;
     assert_eq!(transport.open_connections(), 0);
 }

@@ -1,4 +1,4 @@
-//! What is sent arrives, whatever the cuts, and is answered once.
+//! Tests of framing: every request arrives however TCP splits its bytes, and gets exactly one response.
 
 use std::sync::atomic::Ordering;
 
@@ -38,7 +38,7 @@ async fn pipelined_responses_use_few_writes() {
     assert_eq!(server.count(|c| &c.frames_in), 200);
     assert_eq!(server.count(|c| &c.frames_out), 200);
     let (reads, writes) = (server.count(|c| &c.reads), server.count(|c| &c.writes));
-    // Answers that are ready together go out together, 64 at a time.
+    // Responses that are ready at the same time are written together, in batches of 64.
     assert!(writes <= reads + 200 / 64, "{reads} reads, {writes} writes");
 }
 
@@ -48,7 +48,7 @@ async fn simultaneous_responses_share_one_write() {
     let mut peer = server.peer().await;
     let commands: Vec<_> = (0..100).map(|n| request(HOLD, n, b"held")).collect();
     peer.send_bytes(&encode_frames(&commands)).await;
-    until("all are held", || server.service.held() == 100).await;
+    until("all requests are held", || server.service.held() == 100).await;
     let before = server.count(|c| &c.writes);
     // The test runs on the connection's thread, so the connection cannot write in between.
     server.service.release(100);
@@ -111,7 +111,7 @@ async fn large_frames_are_served_and_their_memory_is_released() {
         sent.unwrap();
         assert!(bodies[0] == body && bodies[1] == b"small"[..]);
     }
-    until("no memory is held", || {
+    until("all buffer memory is released", || {
         server.transport.partial_bytes() == 0
             && server.transport.request_bytes() == 0
             && server.transport.outbound_bytes() == 0
@@ -154,7 +154,8 @@ async fn oversized_response_becomes_an_error() {
     peer.expect_echo(2, b"still here").await;
 }
 
-/// Who gives an answer may write it; what the socket does not take then, or what he leaves, is written by the connection's task.
+/// The producer of a response may write it to the socket directly. The connection's task writes whatever the socket did
+/// not accept, and any response that its producer drops unsent.
 #[tokio::test]
 async fn responses_arrive_once_and_in_order_from_any_writer() {
     const BODIES: [(u8, usize); 4] = [(1, 100), (2, 12 << 20), (3, 100), (4, 100)];
@@ -163,18 +164,18 @@ async fn responses_arrive_once_and_in_order_from_any_writer() {
     for (number, bytes) in BODIES {
         peer.send(&request(HOLD, i32::from(number), &vec![number; bytes])).await;
     }
-    until("all are held", || server.service.held() == BODIES.len()).await;
+    until("all requests are held", || server.service.held() == BODIES.len()).await;
     let writes = || server.count(|counters| &counters.writes);
     server.service.release_unsent().send();
-    assert_eq!(writes(), 1, "it is out");
-    // More than a socket takes at once.
+    assert_eq!(writes(), 1, "the response should be written immediately");
+    // The next response is larger than the socket accepts in one write.
     server.service.release_unsent().send();
     server.service.release_unsent().send();
     let before = writes();
     drop(server.service.release_unsent());
-    assert_eq!(writes(), before, "a task writes it");
+    assert_eq!(writes(), before, "a dropped response should be left to the connection's task");
     for (number, bytes) in BODIES {
         peer.expect_echo(i32::from(number), &vec![number; bytes]).await;
     }
-    until("nothing is left", || server.transport.outbound_bytes() == 0).await;
+    until("the outbox is empty", || server.transport.outbound_bytes() == 0).await;
 }

@@ -1,4 +1,4 @@
-//! A port with a scripted service, and a peer that speaks bytes.
+//! Test harness: a server port with a scripted service, and a peer that sends and receives raw frames.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -15,24 +15,24 @@ use mqcontainer::remoting::{Connection, Counters, Limits, ReplySlot, Request, Se
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Longest wait for anything that must happen; never a measure of speed.
+/// Upper bound on any wait for something that must happen. It detects hangs and does not measure speed.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Answered at once with the request's fields and body.
+/// Request code to which the service responds immediately, with the request's fields and body.
 pub const ECHO: i32 = 9001;
-/// Kept until the test answers it.
+/// Request code that the service holds until the test releases it.
 pub const HOLD: i32 = 9002;
-/// Its slot is dropped.
+/// Request code whose reply slot the service drops without responding.
 pub const DROP: i32 = 9003;
-/// Answered at once with as many bytes as the field `bytes` says.
+/// Request code to which the service responds immediately, with a body of the length in the field `bytes`.
 pub const BLOB: i32 = 9004;
-/// SEND_MESSAGE_V2; kept like `HOLD`.
+/// The request code `SEND_MESSAGE_V2`, which the service holds like `HOLD`.
 pub const SEND: i32 = 310;
-/// The service panics.
+/// Request code that makes the service panic.
 pub const PANIC: i32 = 9005;
-/// Like `BLOB`, from a task that reads it when the peer has room.
+/// Request code that works like `BLOB`, except that a task first waits for capacity in the connection's outbox.
 pub const READ: i32 = 9006;
-/// Like `HOLD`, from a task that begins when the peer has room.
+/// Request code that works like `HOLD`, except that a task first waits for capacity in the connection's outbox.
 pub const READ_HELD: i32 = 9007;
 
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl Service for ScriptedService {
                 let length = command.ext.get("bytes").unwrap().parse().unwrap();
                 reply.respond(Command { body: Body::from(vec![b'x'; length]), ..Command::default() });
             }
-            PANIC => panic!("asked to panic"),
+            PANIC => panic!("the test requested this panic"),
             READ => drop(tokio::spawn(respond_when_readable(command, reply))),
             READ_HELD => {
                 let (held, mut request) = (Arc::clone(&self.held), Request { command, reply, connection });
@@ -106,7 +106,8 @@ impl ScriptedService {
         }
     }
 
-    /// Answers the oldest that is held; the answer goes out with what is returned.
+    /// Responds to the oldest held request without writing to the socket. The caller sends or drops the returned
+    /// response.
     pub fn release_unsent(&self) -> UnsentResponse {
         let Request { command, reply, .. } = self.held.lock().unwrap().remove(0);
         reply.respond_deferred(Command { ext: command.ext, body: command.body, ..Command::default() }).unwrap()
@@ -158,7 +159,7 @@ impl Server {
         Peer::connect(self.address()).await
     }
 
-    /// A client on a new connection gets its answer.
+    /// Asserts that a client on a new connection gets a response.
     pub async fn assert_serves_new_client(&self) {
         let mut peer = self.peer().await;
         peer.send(&request(ECHO, 77, b"well")).await;
@@ -186,7 +187,7 @@ pub fn blob(opaque: i32, bytes: usize) -> Command {
     sized_request(BLOB, opaque, bytes)
 }
 
-/// Asks for an answer of so many bytes.
+/// Builds a request for a response with a body of `bytes` bytes.
 pub fn sized_request(code: i32, opaque: i32, bytes: usize) -> Command {
     let mut command = request(code, opaque, b"");
     command.ext.set("bytes", bytes);
@@ -221,12 +222,12 @@ impl Peer {
         with_deadline(self.stream.write_all(bytes)).await.unwrap();
     }
 
-    /// Like `send_bytes`, for peers whose connection may be closed meanwhile.
+    /// Sends bytes and ignores write errors, for tests in which the server may close the connection meanwhile.
     pub async fn try_send_bytes(&mut self, bytes: &[u8]) {
         let _ = with_deadline(self.stream.write_all(bytes)).await;
     }
 
-    /// The next frame; `None` when the server closed the connection.
+    /// Returns the next frame, or `None` if the server closed the connection.
     pub async fn receive(&mut self) -> Option<Command> {
         loop {
             if let Some(command) = frame::decode(&mut self.buffer).unwrap() {
@@ -240,7 +241,7 @@ impl Peer {
     }
 
     pub async fn expect_echo(&mut self, opaque: i32, body: &[u8]) -> Command {
-        let response = self.receive().await.expect("an answer");
+        let response = self.receive().await.expect("the server should respond");
         assert_eq!((response.opaque, response.code, response.is_response()), (opaque, 0, true));
         assert_eq!(response.body, Body::from(body.to_vec()));
         response
@@ -248,20 +249,20 @@ impl Peer {
 
     pub async fn expect_closed(&mut self) {
         if let Some(command) = self.receive().await {
-            panic!("expected the end, got {command:?}");
+            panic!("expected the connection to close, got {command:?}");
         }
     }
 }
 
 pub async fn with_deadline<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(DEADLINE, future).await.expect("nothing happened in time")
+    tokio::time::timeout(DEADLINE, future).await.expect("the operation timed out")
 }
 
 /// Waits until `condition` holds.
 pub async fn until(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     while !condition() {
-        assert!(Instant::now() < deadline, "still not: {description}");
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

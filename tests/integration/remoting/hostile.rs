@@ -1,4 +1,5 @@
-//! Nonsense costs its sender the connection, and nobody else anything.
+//! Tests of malformed and abusive input: the server closes the sender's connection, and other connections are
+//! unaffected.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ fn with_length(length: u32, rest: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes(), rest].concat()
 }
 
-/// A frame whose header word and header are given.
+/// Builds a frame from a raw header word (serialization type and header length) and the header bytes.
 fn with_header(word: u32, header: &[u8]) -> Vec<u8> {
     with_length(4 + header.len() as u32, &[&word.to_be_bytes(), header].concat())
 }
@@ -33,8 +34,8 @@ async fn malformed_frame_closes_only_its_connection() {
         ("17 MiB", with_length(17 << 20, &[])),
         ("header longer than its frame", with_length(8, &[0, 0, 1, 0])),
         ("unknown header codec", with_header(0x0700_0004, b"abcd")),
-        ("cut JSON", with_header(json.len() as u32, json)),
-        ("JSON that is no object", with_header(4, b"1234")),
+        ("truncated JSON", with_header(json.len() as u32, json)),
+        ("JSON that is not an object", with_header(4, b"1234")),
         ("not UTF-8", with_header(4, b"\xff\xfe\xfd\xfc")),
         ("nested JSON", with_header(4000, &[b'['; 4000])),
         ("short binary header", with_header(0x0100_0003, b"abc")),
@@ -60,7 +61,7 @@ async fn only_requests_before_a_malformed_frame_are_served() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
     peer.send_bytes(&encode_frames(&[request(HOLD, 1, b"")])).await;
-    until("it is held", || server.service.held() == 1).await;
+    until("the request is held", || server.service.held() == 1).await;
     peer.try_send_bytes(
         &[encode_frames(&[oneway(ECHO, 2)]).as_ref(), &with_length(0, &[]), &encode_frames(&[oneway(ECHO, 3)])]
             .concat(),
@@ -68,7 +69,7 @@ async fn only_requests_before_a_malformed_frame_are_served() {
     .await;
     peer.expect_closed().await;
     assert_eq!(server.service.oneways.load(std::sync::atomic::Ordering::SeqCst), 1);
-    // The answer to the first one comes too late and goes nowhere.
+    // The response to the first request is discarded, because the connection is already closed.
     server.service.release(1);
     assert_eq!((server.transport.request_bytes(), server.transport.outbound_bytes()), (0, 0));
     server.assert_serves_new_client().await;
@@ -87,7 +88,7 @@ async fn length_prefix_does_not_preallocate_memory() {
     let held = server.transport.partial_bytes();
     assert!((500..=5000).contains(&held), "{held} bytes for 50 prefixes of 10 bytes that announce 800 MiB");
     drop(peers);
-    until("it is given back", || server.transport.partial_bytes() == 0).await;
+    until("the buffer memory is released", || server.transport.partial_bytes() == 0).await;
 }
 
 #[tokio::test]
@@ -105,15 +106,16 @@ async fn partial_frames_do_not_starve_other_connections() {
         peer.try_send_bytes(&with_length(5 << 19, &[b"\0\0\0\x02{}".as_slice(), &[0; 100_000]].concat())).await;
         slow_peers.push(peer);
     }
-    until("memory is short", || server.transport.partial_bytes() > 24 << 20).await;
+    until("partial frames use most of their memory limit", || server.transport.partial_bytes() > 24 << 20).await;
     assert!(
         server.transport.partial_bytes() <= (32 << 20) + 12 * (64 << 10),
-        "the limit, and one read of each that waits"
+        "memory must not exceed the limit plus one read per waiting connection"
     );
     server.assert_serves_new_client().await;
-    // A big frame waits for the memory, gets it when slow ones are closed, and is served.
+    // A large frame waits for memory, gets it when the slow connections are closed, and is served.
     let body = vec![7u8; 4 << 20];
-    // On a machine that hardly runs it may count as slow itself; it tries again, the slow ones are gone for good.
+    // On an overloaded machine this connection may itself be closed as slow. It then retries, while the slow peers do
+    // not.
     let bytes = encode_frames(&[request(ECHO, 1, &body)]);
     with_deadline(async {
         loop {
@@ -128,7 +130,7 @@ async fn partial_frames_do_not_starve_other_connections() {
     .await;
     assert!(server.counters().closed(CloseReason::SlowFrame) > 0);
     drop(slow_peers);
-    until("all is given back", || server.transport.partial_bytes() == 0).await;
+    until("the buffer memory is released", || server.transport.partial_bytes() == 0).await;
 }
 
 #[tokio::test]
@@ -136,7 +138,7 @@ async fn a_frame_that_never_completes_closes_after_the_idle_time() {
     let server = Server::start(Limits { idle: Duration::from_millis(200), ..Limits::default() });
     let bytes = encode_frames(&[request(ECHO, 1, &[0; 100_000])]);
     let mut peer = server.peer().await;
-    // It drips, so the connection is never idle.
+    // Send one byte at a time, so that the connection is never idle.
     for byte in &bytes {
         peer.try_send_bytes(&[*byte]).await;
         if server.counters().closed(CloseReason::SlowFrame) == 1 {
@@ -153,10 +155,10 @@ async fn eof_inside_a_frame_closes_the_connection() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
     peer.send_bytes(&encode_frames(&[request(ECHO, 1, b"never finished")])[..20]).await;
-    until("it is read", || server.transport.partial_bytes() > 0).await;
+    until("the partial frame is read", || server.transport.partial_bytes() > 0).await;
     peer.stream.shutdown().await.unwrap();
     peer.expect_closed().await;
-    until("it is gone", || server.counters().closed(CloseReason::Peer) == 1).await;
+    until("the connection is counted as closed by the peer", || server.counters().closed(CloseReason::Peer) == 1).await;
     assert_eq!(server.transport.partial_bytes(), 0);
 }
 
@@ -166,7 +168,7 @@ async fn a_panic_of_the_service_closes_one_connection() {
     let mut peer = server.peer().await;
     peer.send_bytes(&encode_frames(&[request(HOLD, 1, b""), request(PANIC, 2, b"")])).await;
     peer.expect_closed().await;
-    until("it is counted", || server.counters().closed(CloseReason::Panicked) == 1).await;
+    until("the panic is counted", || server.counters().closed(CloseReason::Panicked) == 1).await;
     server.service.release(1);
     assert_eq!((server.count(|c| &c.active), server.transport.open_connections()), (0, 0));
     assert_eq!((server.transport.request_bytes(), server.transport.partial_bytes()), (0, 0));
@@ -188,13 +190,13 @@ async fn proxy_protocol_header_sets_the_remote_address() {
         peer.expect_echo(1, b"").await;
         assert_eq!(server.service.only_connection().remote(), remote.parse().unwrap());
         drop(peer);
-        until("it is closed", || server.count(|c| &c.active) == 0).await;
+        until("the connection is closed", || server.count(|c| &c.active) == 0).await;
     }
     let strict = Server::start(Limits { proxy_protocol: false, ..Limits::default() });
     let mut peer = strict.peer().await;
     peer.try_send_bytes(v2).await;
     peer.expect_closed().await;
-    until("it is refused", || strict.counters().closed(CloseReason::BadFrame) == 1).await;
+    until("the PROXY header is rejected", || strict.counters().closed(CloseReason::BadFrame) == 1).await;
 }
 
 #[tokio::test]

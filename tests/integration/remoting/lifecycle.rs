@@ -1,4 +1,4 @@
-//! Ports and connections begin and end.
+//! Tests of opening and closing ports and connections.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,13 +19,14 @@ async fn idle_connections_are_closed() {
     used.expect_echo(1, b"").await;
     silent.expect_closed().await;
     used.expect_closed().await;
-    until("both are counted", || server.counters().closed(CloseReason::Idle) == 2).await;
+    until("both connections are counted as closed for idleness", || server.counters().closed(CloseReason::Idle) == 2)
+        .await;
     assert_eq!(server.service.closed.load(Ordering::SeqCst), 2);
 }
 
 #[tokio::test]
 async fn two_thousand_idle_connections_do_not_affect_other_clients() {
-    // Both ends live in this process.
+    // Raise the open file limit, because both ends of every connection are in this process.
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let server = Server::start(Limits::default());
@@ -38,11 +39,11 @@ async fn two_thousand_idle_connections_do_not_affect_other_clients() {
         }
         idle.push(peer);
     }
-    until("all are accepted", || server.count(|c| &c.active) == 2000).await;
+    until("all connections are accepted", || server.count(|c| &c.active) == 2000).await;
     server.assert_serves_new_client().await;
     assert_eq!(server.transport.partial_bytes(), 0);
     drop(idle);
-    until("all are closed", || server.transport.open_connections() == 0).await;
+    until("all connections are closed", || server.transport.open_connections() == 0).await;
     assert_eq!(server.service.closed.load(Ordering::SeqCst), 2001);
 }
 
@@ -53,11 +54,11 @@ async fn closing_port_drains_pending_responses() {
     let mut idle = server.peer().await;
     let commands: Vec<_> = (0..5).map(|n| request(HOLD, n, b"last words")).collect();
     peer.send_bytes(&encode_frames(&commands)).await;
-    until("all are held", || server.service.held() == 5).await;
+    until("all requests are held", || server.service.held() == 5).await;
     let Server { service, port, dispatch, .. } = server;
     let closing = tokio::spawn(port.close());
     idle.expect_closed().await;
-    // Requests that come after the stop are not read.
+    // Requests that arrive after the port has started to close are not read.
     peer.send(&request(ECHO, 9, b"too late")).await;
     service.release(5);
     for n in 0..5 {
@@ -74,7 +75,7 @@ async fn drain_times_out() {
     let server = Server::start(Limits { drain: Duration::from_millis(50), ..Limits::default() });
     let mut peer = server.peer().await;
     peer.send(&request(HOLD, 1, b"")).await;
-    until("it is held", || server.service.held() == 1).await;
+    until("the request is held", || server.service.held() == 1).await;
     let Server { service, port, transport, .. } = server;
     let counters = Arc::clone(port.counters());
     with_deadline(port.close()).await;
@@ -122,7 +123,7 @@ async fn port_conflict_error_names_the_owner() {
     let taken = foreign_listener.local_addr().unwrap();
     let failed = server.dispatch.open(&owner(), taken, None, Arc::clone(&server.service) as Arc<dyn Service>);
     assert!(matches!(failed.err(), Some(Error::Bind { address, .. }) if address == taken));
-    assert_eq!(server.dispatch.ports().len(), 1, "a failed open leaves nothing behind");
+    assert_eq!(server.dispatch.ports().len(), 1, "a failed open must not register a port");
     server.assert_serves_new_client().await;
 }
 

@@ -1,4 +1,5 @@
-//! Who calls a port of the same process needs no socket, and finds all as with one: each test runs both ways.
+//! Tests of in-process connections. A client that calls a port of its own process uses no socket, but must see the same
+//! behaviour. The tests therefore run both over a socket and in process.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use crate::remoting::harness::*;
 
-/// How a client reaches the server.
+/// The way in which a client reaches the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ConnectMode {
     Socket,
@@ -27,7 +28,7 @@ const BOTH_MODES: [ConnectMode; 2] = [ConnectMode::Socket, ConnectMode::Local];
 struct Fixture {
     server: Server,
     client: Client,
-    /// What the server asks the client for.
+    /// The client's service, which handles requests from the server.
     client_service: Arc<ScriptedService>,
     tasks: Tasks,
     mode: ConnectMode,
@@ -37,7 +38,8 @@ impl Fixture {
     fn new(mode: ConnectMode, limits: Limits, admission: Option<&Arc<Admission>>) -> Fixture {
         let server = Server::start_with(limits.clone(), admission);
         let transport = match mode {
-            // As of another process: its transport knows nothing of the server's ports.
+            // A separate transport does not know the server's ports, so the client behaves as if it were in another
+            // process.
             ConnectMode::Socket => Transport::new(limits),
             ConnectMode::Local => Arc::clone(&server.transport),
         };
@@ -56,20 +58,21 @@ impl Fixture {
         with_deadline(self.call(command)).await.unwrap().unwrap()
     }
 
-    /// The server's end of the connection over which the client calls.
+    /// Sends one request and returns the server's end of the client's connection.
     async fn server_connection(&self) -> Connection {
         self.call_and_wait(request(ECHO, 0, b"")).await;
         self.server.service.only_connection()
     }
 
-    /// No byte went through a socket, or all did; and nothing is left of it.
+    /// Asserts that a socket was used only in `Socket` mode, then closes the client and asserts that all resources are
+    /// released.
     async fn finish(self) {
         let Fixture { server, client, tasks, mode, .. } = self;
         assert_eq!(server.count(|c| &c.reads) == 0, mode == ConnectMode::Local, "{mode:?}");
         tasks.cancel();
         with_deadline(tasks.ended()).await;
         until("the client's connections are closed", || client.counters().active.load(Ordering::SeqCst) == 0).await;
-        until("the server's are", || server.transport.open_connections() == 0).await;
+        until("the server's connections are closed", || server.transport.open_connections() == 0).await;
         assert_eq!((server.transport.request_bytes(), server.transport.outbound_bytes()), (0, 0), "{mode:?}");
         assert_eq!(server.service.closed.load(Ordering::SeqCst) as u64, server.count(|c| &c.accepted), "{mode:?}");
     }
@@ -93,7 +96,7 @@ async fn each_request_gets_one_response() {
             (fixture.server.address().ip(), fixture.server.address())
         );
         fixture.client.oneway(&fixture.server.address().to_string(), request(ECHO, 0, b"")).await.unwrap();
-        until("the oneway arrives", || fixture.server.service.oneways.load(Ordering::SeqCst) == 1).await;
+        until("the oneway request arrives", || fixture.server.service.oneways.load(Ordering::SeqCst) == 1).await;
         fixture.finish().await;
     }
 }
@@ -106,15 +109,15 @@ async fn excess_requests_are_rejected_or_wait() {
         let admission = Admission::new(Port::Broker, limits, Arc::new(SystemClock::new()));
         let fixture = Fixture::new(mode, Limits { inflight_per_connection: 4, ..Limits::default() }, Some(&admission));
         let sends = [fixture.call(request(SEND, 0, b"")), fixture.call(request(SEND, 0, b""))];
-        until("both are there", || fixture.server.service.held() == 2).await;
+        until("both sends are held", || fixture.server.service.held() == 2).await;
         let refused = fixture.call_and_wait(request(SEND, 0, b"")).await;
         assert_eq!(refused.code, response::SYSTEM_BUSY, "{mode:?}");
         assert!(refused.remark.unwrap().contains("the broker has 2 send requests in flight, limit 2"), "{mode:?}");
         let others: Vec<_> = (0..8).map(|_| fixture.call(request(HOLD, 0, b""))).collect();
-        until("there is no room", || fixture.server.service.held() == 4).await;
+        until("the connection reaches its in-flight limit", || fixture.server.service.held() == 4).await;
         let connection = fixture.server.service.only_connection();
         for call in sends.into_iter().chain(others) {
-            until("the next one comes", || fixture.server.service.held() > 0).await;
+            until("the next request arrives", || fixture.server.service.held() > 0).await;
             assert!(connection.in_flight() <= 4, "{mode:?}");
             fixture.server.service.release(1);
             assert_eq!(with_deadline(call).await.unwrap().unwrap().code, response::SUCCESS);
@@ -128,10 +131,10 @@ async fn server_pushes_to_and_calls_its_client() {
     for mode in BOTH_MODES {
         let fixture = Fixture::new(mode, Limits { outbox_frames: 4, ..Limits::default() }, None);
         let connection = fixture.server_connection().await;
-        // The connection's task shares this thread, so nothing leaves between the pushes.
+        // The connection's task shares this thread, so nothing is sent between the pushes.
         let pushed: Vec<_> = (0..6).map(|_| connection.push(request(40, 0, b"")).is_ok()).collect();
         assert_eq!(pushed, [true, true, true, true, false, false], "{mode:?}");
-        until("the notices arrive", || fixture.client_service.oneways.load(Ordering::SeqCst) == 4).await;
+        until("the notifications arrive", || fixture.client_service.oneways.load(Ordering::SeqCst) == 4).await;
         let response = with_deadline(connection.call(request(ECHO, 0, b"from above"), DEADLINE)).await.unwrap();
         assert_eq!(response.body.to_bytes(), b"from above".as_slice());
         fixture.finish().await;
@@ -156,10 +159,13 @@ async fn each_side_is_notified_when_the_other_closes() {
         let fixture = Fixture::new(mode, Limits::default(), None);
         let connection = fixture.server_connection().await;
         let held = fixture.call(request(HOLD, 0, b""));
-        until("it is there", || fixture.server.service.held() == 1).await;
+        until("the server holds the request", || fixture.server.service.held() == 1).await;
         connection.close("test");
         assert_eq!(with_deadline(held).await.unwrap(), Err(CallError::Closed(CloseReason::Peer)), "{mode:?}");
-        until("the client's side is told", || fixture.client_service.closed.load(Ordering::SeqCst) == 1).await;
+        until("the client's service is notified of the close", || {
+            fixture.client_service.closed.load(Ordering::SeqCst) == 1
+        })
+        .await;
         fixture.server.service.release(1);
 
         let connection = fixture.server_connection().await;
@@ -167,10 +173,13 @@ async fn each_side_is_notified_when_the_other_closes() {
             let connection = connection.clone();
             async move { connection.call(request(HOLD, 0, b""), DEADLINE).await }
         });
-        until("it is there", || fixture.client_service.held() == 1).await;
+        until("the client holds the request", || fixture.client_service.held() == 1).await;
         fixture.client.close(&fixture.server.address().to_string(), "test");
         assert_eq!(with_deadline(server_call).await.unwrap(), Err(CallError::Closed(CloseReason::Peer)), "{mode:?}");
-        until("the server is told", || fixture.server.service.closed.load(Ordering::SeqCst) == 2).await;
+        until("the server's service is notified of the close", || {
+            fixture.server.service.closed.load(Ordering::SeqCst) == 2
+        })
+        .await;
         assert_eq!(connection.push(request(40, 0, b"")), Err(PushError::Closed(CloseReason::Peer)));
         fixture.client_service.release(1);
 
@@ -187,12 +196,12 @@ async fn closing_port_drains_then_refuses_connections() {
     for mode in BOTH_MODES {
         let fixture = Fixture::new(mode, Limits { drain: Duration::from_millis(200), ..Limits::default() }, None);
         let (completed, abandoned) = (fixture.call(request(HOLD, 0, b"")), fixture.call(request(HOLD, 0, b"")));
-        until("both are there", || fixture.server.service.held() == 2).await;
+        until("both requests are held", || fixture.server.service.held() == 2).await;
         let Fixture { server, client, .. } = fixture;
         let Server { port, service, transport, .. } = server;
         let address = port.address().to_string();
         let closing = tokio::spawn(port.close());
-        until("nobody listens", || std::net::TcpStream::connect(&address).is_err()).await;
+        until("the port stops listening", || std::net::TcpStream::connect(&address).is_err()).await;
         service.release(1);
         assert_eq!(with_deadline(completed).await.unwrap().unwrap().code, response::SUCCESS, "{mode:?}");
         assert_eq!(with_deadline(abandoned).await.unwrap(), Err(CallError::Closed(CloseReason::Peer)), "{mode:?}");
@@ -202,7 +211,7 @@ async fn closing_port_drains_then_refuses_connections() {
             Err(CallError::Connect { reason, .. }) => assert!(reason.contains("refused"), "{mode:?}: {reason}"),
             other => panic!("{mode:?}: {other:?}"),
         }
-        until("all are closed", || transport.open_connections() == 0).await;
+        until("all connections are closed", || transport.open_connections() == 0).await;
         assert_eq!((transport.request_bytes(), transport.outbound_bytes()), (0, 0), "{mode:?}");
     }
 }

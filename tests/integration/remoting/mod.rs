@@ -1,8 +1,11 @@
-//! Remoting and dispatch over real sockets on the loopback address.
+//! Tests of remoting and dispatch over real loopback sockets.
 //!
-//! One file per promise: `frames` (what is sent arrives), `hostile` (nonsense costs the sender its connection and nobody
-//! else anything), `flow` (limits pause, refuse or close), `calls` (server to client), `lifecycle` (ports and connections
-//! begin and end), `local` (all of that without a socket, within a process).
+//! - `frames`: every request arrives and gets one response.
+//! - `hostile`: malformed input closes only the sender's connection.
+//! - `backpressure`: limits pause reading, reject requests or close connections.
+//! - `calls`: requests from the server to a client, and outgoing connections.
+//! - `lifecycle`: opening and closing ports and connections.
+//! - `local`: the same behaviour for in-process connections, which use no socket.
 
 mod backpressure;
 mod calls;

@@ -1,4 +1,5 @@
-//! What the stores hold: the same in all of them, so that a test knows it without asking whoever wrote it.
+//! Contents of the fixture stores. They are the same in every store, so a test can verify them regardless of the
+//! release that wrote it.
 
 use bytes::Bytes;
 use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
@@ -15,18 +16,18 @@ use crate::support::{Outcome, Peer, send_command, until};
 
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
-/// Messages in queue 0, over several files of the log.
+/// Number of messages in queue 0. They span several commit log files.
 const MESSAGES: usize = 60;
-/// Where the group goes on.
+/// The group's committed consumer offset.
 const CONSUMER_OFFSET: QueueOffset = QueueOffset(41);
-/// Queues of the topic and of the group's retry topic: no default of any release.
+/// Number of queues of the topic and of the group's retry topic. It differs from the default of every release.
 const QUEUES: i32 = 3;
 
 fn body(index: usize) -> String {
     format!("order {index} {}", "x".repeat(index * 37 % 700))
 }
 
-/// Makes the topic, the group, their messages and a position.
+/// Creates the topic and the group, sends the messages and commits a consumer offset.
 pub async fn write(client: &Peer, broker: &str) -> Outcome<()> {
     let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
     CreateTopicRequest {
@@ -55,7 +56,7 @@ pub async fn write(client: &Peer, broker: &str) -> Outcome<()> {
         let command = send_command(TOPIC, Some(&properties), Bytes::from(body(index)));
         client.call(broker, command).await?;
     }
-    // Level 2 is due after 1,000 days.
+    // The stores' settings define delay level 2 as 1,000 days.
     client.call(broker, send_command(TOPIC, Some("DELAY\u{1}2\u{2}"), Bytes::from_static(b"much later"))).await?;
 
     let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
@@ -70,14 +71,14 @@ pub async fn write(client: &Peer, broker: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// Messages, topic, group and position are there.
+/// Checks the messages, the topic, the group and the consumer offset.
 pub async fn check_all(client: &Peer, broker: &str) -> Outcome<()> {
     check_messages(client, broker).await?;
-    assert!(has_metadata(client, broker).await?, "topic, group and position at {broker}");
+    assert!(has_metadata(client, broker).await?, "wrong topic, group or consumer offset at {broker}");
     Ok(())
 }
 
-/// Each message at its place, byte for byte, and found by its key.
+/// Checks that each message is intact at its queue offset, and that a query by key works.
 pub async fn check_messages(client: &Peer, broker: &str) -> Outcome<()> {
     let bodies = client.pull_all(broker, TOPIC, MESSAGES).await?;
     for (index, found) in bodies.iter().take(MESSAGES).enumerate() {
@@ -94,20 +95,22 @@ pub async fn check_messages(client: &Peer, broker: &str) -> Outcome<()> {
     }
     .encode(&mut command.ext);
     let found = client.call(broker, command).await?.body.to_bytes();
-    assert!(found.windows(8).any(|part| part == b"order 7 "), "message 7 by its key at {broker}");
+    assert!(found.windows(8).any(|part| part == b"order 7 "), "message 7 was not found by its key at {broker}");
     Ok(())
 }
 
-/// The message with a delay level arrives; for a store that is more than 1,000 days old.
+/// Checks that the message with a delay level is delivered. The store must be more than 1,000 days old.
 pub async fn check_delayed(client: &Peer, broker: &str) -> Outcome<()> {
     assert_eq!(client.pull_all(broker, TOPIC, MESSAGES + 1).await?[MESSAGES..], ["much later"], "at {broker}");
     Ok(())
 }
 
-/// Waits until a copy has the tables.
+/// Waits until a replica has the topic, the group and the consumer offset.
 pub async fn wait_for_metadata(client: &Peer, broker: &str) {
-    until("a copy has topic, group and position", || async { has_metadata(client, broker).await.unwrap_or(false) })
-        .await;
+    until("the replica has the topic, the group and the consumer offset", || async {
+        has_metadata(client, broker).await.unwrap_or(false)
+    })
+    .await;
 }
 
 async fn has_metadata(client: &Peer, broker: &str) -> Outcome<bool> {
@@ -129,19 +132,19 @@ async fn has_metadata(client: &Peer, broker: &str) -> Outcome<bool> {
     Ok((topic.write_queue_nums, group.retry_queue_nums, consumer_offset) == (QUEUES, QUEUES, CONSUMER_OFFSET))
 }
 
-/// A new message gets the next number.
+/// Checks that a new message gets the next queue offset.
 pub async fn check_next_offset(client: &Peer, broker: &str) -> Outcome<()> {
     let offset = client.send(broker, TOPIC, "the next one").await?;
     assert_eq!(offset, QueueOffset(i64::try_from(MESSAGES)?), "at {broker}");
     Ok(())
 }
 
-/// Where the leader of a group is, as clients find it.
+/// Waits until the NameServer has a master for the broker name `name`, and returns its address.
 pub async fn leader(client: &Peer, namesrv: &str, name: &str) -> Outcome<String> {
     let find_master = async || {
         let masters = client.route(namesrv, "TBW102").await.ok()?;
         masters.into_iter().find(|(broker, _)| broker == name).map(|(_, address)| address)
     };
     until("the group has a leader", || async { find_master().await.is_some() }).await;
-    find_master().await.ok_or_else(|| "the leader went away".into())
+    find_master().await.ok_or_else(|| "the leader disappeared from the route".into())
 }

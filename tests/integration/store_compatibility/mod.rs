@@ -1,6 +1,7 @@
-//! Every store that a release wrote opens whole in this one. `tests/integration/store_compatibility/N` holds small stores of format version N:
+//! Tests that every store written by an earlier release opens intact in this one.
+//! `tests/integration/store_compatibility/N` holds small stores of format version N:
 //!
-//! | directory | what wrote it | since version |
+//! | directory | written by | since version |
 //! |---|---|---|
 //! | `master` | a master, killed | 1 |
 //! | `slave` | its slave, stopped | 1 |
@@ -13,8 +14,11 @@
 //!
 //! The tests set the broker's wall clock relative to the time of writing, so their results do not depend on the date.
 //!
-//! To add a version: `WRITE_STORES=tests/integration/store_compatibility/N cargo test --test integration this_release_writes`, with `WRITER` naming the
-//! program that writes (default: this build).
+//! To add a version, run the command below. `WRITER` names the binary that writes the stores (default: this build).
+//!
+//! ```text
+//! WRITE_STORES=tests/integration/store_compatibility/N cargo test --test integration this_release_writes
+//! ```
 
 mod contents;
 mod pending;
@@ -33,20 +37,20 @@ use crate::support::{Outcome, Peer, until};
 /// An age of the stores at which none of their pending work is due.
 const AGE_NOTHING_DUE: Duration = Duration::from_secs(60);
 
-/// An age at which all of it is overdue.
+/// An age of the stores at which all of their pending work is overdue.
 const AGE_ALL_OVERDUE: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 const MEMBERS: [&str; 3] = ["n0", "n1", "n2"];
 
-/// The clients' handles by broker name.
+/// The file that holds the clients' handles, by broker name.
 const HANDLES_FILE: &str = "handles.json";
 
-/// The directories of the format versions from `first` on.
+/// Returns the fixture directories of format version `first` and later.
 fn versions(first: u32) -> Vec<PathBuf> {
     let home = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/store_compatibility");
     let versions = (first..).map(|version| home.join(version.to_string()));
     let versions: Vec<PathBuf> = versions.take_while(|path| path.is_dir()).collect();
-    assert!(!versions.is_empty(), "there are stores of format version {first}");
+    assert!(!versions.is_empty(), "there are no stores of format version {first}");
     versions
 }
 
@@ -61,7 +65,7 @@ async fn master_store_opens_intact() -> Outcome<()> {
     Ok(())
 }
 
-/// Alone: whatever it had lost, nobody could give it again.
+/// The slave runs without its master, so replication cannot hide any lost data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slave_store_opens_intact() -> Outcome<()> {
     for version in versions(1) {
@@ -72,7 +76,7 @@ async fn slave_store_opens_intact() -> Outcome<()> {
     Ok(())
 }
 
-/// Both together: neither throws away what the other lacks.
+/// Master and slave run together, and neither may discard data that the other lacks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_and_slave_stores_open_intact() -> Outcome<()> {
     for version in versions(1) {
@@ -180,7 +184,7 @@ async fn a_broker_under_a_controller_keeps_pending_work_and_accepts_old_handles(
     pending_work_waits("controlled", &["controller", "replica"]).await
 }
 
-/// Writes what the other tests open, to the directory that `WRITE_STORES` names or else to a temporary one.
+/// Writes the stores that the other tests open, to the directory in `WRITE_STORES` or else to a temporary one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn this_release_writes_the_same() -> Outcome<()> {
     let (dir, client) = (tempfile::tempdir()?, Peer::new());
@@ -193,7 +197,7 @@ async fn this_release_writes_the_same() -> Outcome<()> {
         handles.insert(broker_name, pending::write(&client, &master, broker_name).await?);
     }
     for name in ["slave", "n0", "n1", "n2"] {
-        // A copy refuses pulls until it knows the topic.
+        // A replica refuses pulls until it knows the topic.
         contents::wait_for_metadata(&client, &writer.addresses[name]).await;
         contents::check_messages(&client, &writer.addresses[name]).await?;
     }

@@ -1,4 +1,5 @@
-//! Containers on the stores: a process that writes them, and one inside the test that opens them at a chosen date.
+//! Containers that run on the fixture stores: a child process that writes them, and an in-process container that opens
+//! them at a chosen date.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,11 +15,11 @@ use tempfile::TempDir;
 use crate::support::process::Process;
 use crate::support::{NO_FAST_FAILURE, Outcome, Peer, Running, configuration, free_port, until};
 
-/// The directories of one format version.
+/// The store directories of one format version.
 const STORES: [&str; 7] = ["master", "slave", "n0", "n1", "n2", "controller", "replica"];
 
-/// Files of a few kilobytes, so that there are several of each kind. Messages never expire, and transactions are
-/// checked only in stores that are more than an hour old.
+/// Broker settings for all stores. Files are only a few kilobytes long, so that there are several of each kind.
+/// Messages never expire, and transactions are checked only in stores that are more than an hour old.
 const SETTINGS: &str = r#"
 mappedFileSizeCommitLog = 16384
 mappedFileSizeConsumeQueue = 400
@@ -52,7 +53,7 @@ impl StoreDirs {
     }
 }
 
-/// Copies the stores that a [`Writer`] has left in `folder` to `target`.
+/// Copies the stores that a [`Writer`] has left in `dir` to `target`.
 pub fn save_fixtures(dir: &Path, target: &Path) -> Outcome<()> {
     for name in STORES {
         copy(&dir.join(name), &target.join(name))?;
@@ -75,10 +76,10 @@ fn copy(from: &Path, to: &Path) -> Outcome<()> {
     Ok(())
 }
 
-/// Where clients reach the broker of each store.
+/// The client address of each store's broker, by store name.
 type Addresses = BTreeMap<&'static str, String>;
 
-/// The configuration tables for these stores, on free ports.
+/// Builds the configuration tables for the stores `names`, on free ports.
 fn config_tables(dir: &Path, names: &[&'static str]) -> (String, Addresses) {
     let ports: BTreeMap<&str, u16> = STORES.into_iter().map(|name| (name, free_port())).collect();
     let members = ["n0", "n1", "n2"].map(|name| format!("{name}-127.0.0.1:{}", ports[name] + 1)).join(";");
@@ -156,7 +157,8 @@ impl Server {
     }
 }
 
-/// The program that `WRITER` names, or this build, with all stores and a NameServer.
+/// A container process that writes all stores and runs a NameServer. It runs the binary in `WRITER`, or else this
+/// build.
 pub struct Writer {
     process: Process,
     admin: String,
@@ -176,7 +178,7 @@ impl Writer {
         Ok(Writer { process, admin, namesrv, addresses })
     }
 
-    /// Stops the slave and the Controller's broker cleanly, and kills the rest.
+    /// Shuts down the slave and the Controller's broker gracefully, and kills the rest.
     pub async fn stop_and_kill(self, client: &Peer) -> Outcome<()> {
         for (broker_name, id) in [("pair", 1), ("controlled", 0)] {
             let response = client.remove_broker_id(&self.admin, broker_name, id).await?;

@@ -1,4 +1,5 @@
-//! Frames of AutoSwitchHA, as a Java 5.5.0 broker sent them: as master of two messages in two epochs, then as slave with `syncFromLastFile`.
+//! Tests against AutoSwitchHA frames recorded from a Java 5.5.0 broker: first as a master with two messages in two
+//! epochs, then as a slave with `syncFromLastFile`.
 
 use bytes::{Bytes, BytesMut};
 use mqcontainer::protocol::auto_switch::{MasterFrame, SlaveFrame};
@@ -7,9 +8,7 @@ use mqcontainer::protocol::ids::{BrokerId, PhysicalOffset};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-const MASTER_FRAMES_HEX: &str = "000000010000001800000000000001ba000000020000000100000000000000000000000200000000000000dd\
-                         000000020000000200000000000001b80000000200000000000000dd00000000000001ba6502\
-                         000000020000000000000000000001ba0000000200000000000000dd00000000000001ba";
+const MASTER_FRAMES_HEX: &str = "000000010000001800000000000001ba000000020000000100000000000000000000000200000000000000dd000000020000000200000000000001b80000000200000000000000dd00000000000001ba6502000000020000000000000000000001ba0000000200000000000000dd00000000000001ba";
 const SLAVE_FRAMES_HEX: &str = "00000001000100000000000000000001\
                         0000000200000000000001ba";
 
@@ -17,7 +16,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
-/// The frames of bytes that come in pieces of that length.
+/// Decodes all frames in `bytes`, feeding the decoder `piece` bytes at a time.
 fn frames<T>(
     bytes: &[u8],
     piece: usize,

@@ -1,4 +1,5 @@
-//! Which typed body belongs to which code, and whether it holds all that Java sent.
+//! Checks of recorded bodies: maps each request code to its body type, and verifies that the type keeps everything that
+//! Java sent.
 
 use std::fmt::Debug;
 
@@ -28,7 +29,7 @@ pub(crate) fn check(golden: &GoldenFrame, command: &Command) {
 
 fn request(name: &str, request: i32, body: &[u8]) {
     match request {
-        // The bare body of a message.
+        // The body is the raw message payload, so there is nothing to decode.
         code::SEND_MESSAGE_V2 => {}
         code::SEND_BATCH_MESSAGE => check_batch(name, body),
         code::CONSUME_MESSAGE_DIRECTLY => check_records(name, body),
@@ -62,19 +63,21 @@ fn response(name: &str, request: i32, body: &[u8]) {
         code::VIEW_BROKER_STATS_DATA => check_json::<stats::BrokerStatsData>(name, body),
         code::GET_BROKER_RUNTIME_INFO | code::REGISTER_BROKER => check_json::<stats::KvTable>(name, body),
         code::GET_BROKER_CONFIG | code::GET_NAMESRV_CONFIG => check_properties(name, body),
-        // Relayed from the client to the tool as they are; only that they can be read is checked.
+        // The broker relays these bodies unchanged from the client to the admin tool, so only their JSON syntax is
+        // checked.
         code::GET_CONSUMER_RUNNING_INFO | code::CONSUME_MESSAGE_DIRECTLY => check_json::<Value>(name, body),
         other => panic!("{name}: no body type for the response to {other}"),
     }
 }
 
-/// JSON: what the type writes has every member Java sent, with the same value; it may have more (new ones with their defaults).
+/// Checks that a JSON body, decoded as `T` and encoded again, has every member that Java sent with the same value. It
+/// may have additional members, which are newer fields with their defaults.
 fn check_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, body: &[u8]) {
     let value: T = json::from_java(body).unwrap_or_else(|error| panic!("{name}: {error}"));
     let written = json::to_java(&value);
     assert_eq!(json::from_java::<T>(&written).unwrap(), value, "{name}");
     let (java, native): (Value, Value) = (json::from_java(body).unwrap(), json::from_java(&written).unwrap());
-    assert!(contains_json(&native, &java), "{name}:\nJava {java}\nours {native}");
+    assert!(contains_json(&native, &java), "{name}:\nJava        {java}\nmqcontainer {native}");
 }
 
 fn contains_json(native: &Value, java: &Value) -> bool {
@@ -82,7 +85,7 @@ fn contains_json(native: &Value, java: &Value) -> bool {
         (Value::Object(native), Value::Object(java)) => {
             java.iter().all(|(key, value)| native.get(key).is_some_and(|native| contains_json(native, value)))
         }
-        // Java's sets come in any order.
+        // Java serializes sets in arbitrary order.
         (Value::Array(native), Value::Array(java)) => {
             native.len() == java.len()
                 && java.iter().all(|value| native.iter().any(|native| contains_json(native, value)))
@@ -91,7 +94,8 @@ fn contains_json(native: &Value, java: &Value) -> bool {
     }
 }
 
-/// Records: every field is read, the body's CRC fits, and encoding gives the same bytes.
+/// Checks a body of message records: each record decodes, its body CRC matches, and encoding it again gives the same
+/// bytes.
 fn check_records(name: &str, body: &[u8]) {
     let mut encoded = BytesMut::new();
     for record in record::records(body, BodyCrc::Check) {

@@ -1,4 +1,5 @@
-//! Every file of `golden/`, one frame each; its README says what the names mean.
+//! Tests over the recorded frames in `golden/`. Each file holds one frame, and the README there explains the file
+//! names.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,9 +16,9 @@ pub(crate) struct GoldenFrame {
     pub(crate) name: String,
     pub(crate) bytes: Vec<u8>,
     pub(crate) binary: bool,
-    /// Code of the request, also for a response.
+    /// The request code. For a response, it is the code of the corresponding request.
     pub(crate) request: i32,
-    /// Code of the response; `None` for a request.
+    /// The response code, or `None` if the frame is a request.
     pub(crate) response: Option<i32>,
 }
 
@@ -51,7 +52,7 @@ fn from_file_name(name: &str, bytes: Vec<u8>) -> GoldenFrame {
 pub(crate) fn decode(golden: &GoldenFrame) -> Command {
     let mut input = BytesMut::from(&golden.bytes[..]);
     let command = frame::decode(&mut input).unwrap().unwrap();
-    assert!(input.is_empty(), "{}: one frame per file", golden.name);
+    assert!(input.is_empty(), "{}: the file must hold exactly one frame", golden.name);
     command
 }
 
@@ -72,7 +73,8 @@ fn frames_match_their_file_names_and_round_trip_byte_for_byte() {
     }
 }
 
-/// Java writes `"extFields":{}` for a header class without a value; to every reader that is the same as no fields at all.
+/// Removes `"extFields":{}` from a frame. Java writes it for a header class without values, and every decoder treats it
+/// like absent fields.
 fn without_empty_fields(frame: &[u8]) -> Vec<u8> {
     const EMPTY: &[u8] = b"\"extFields\":{},";
     match frame.windows(EMPTY.len()).position(|part| part == EMPTY) {
@@ -109,7 +111,8 @@ fn typed_bodies_hold_every_json_field() {
     }
 }
 
-/// The recordings keep covering what clients do: a lost file must not go unnoticed.
+/// Guards against lost recordings: each request code that clients commonly use must have a recorded request and
+/// response.
 #[test]
 fn the_data_path_is_recorded() {
     let recorded: BTreeSet<(bool, i32)> =

@@ -1,4 +1,5 @@
-//! Which typed header belongs to which code, and whether it holds all that Java sent.
+//! Checks of recorded headers: maps each request code to its header type, and verifies that the type keeps everything
+//! that Java sent.
 
 use mqcontainer::protocol::codes::request as code;
 use mqcontainer::protocol::command::{Command, ExtFields};
@@ -8,10 +9,10 @@ use mqcontainer::protocol::headers::{
 
 use crate::wire_format::golden::GoldenFrame;
 
-/// Fields that belong to no header struct: hooks, and marks a broker adds to every answer of a send.
+/// Fields that belong to no header struct: those set by RPC hooks, and those that a broker adds to every send response.
 const UNTYPED_FIELDS: [&str; 5] = ["ReqT", "bname", "lo", "MSG_REGION", "TRACE_ON"];
 
-/// Decodes the typed header and writes it again; decoding that once more must give the same header.
+/// Decodes a typed header and returns it encoded again. Asserts that the encoded fields decode to the same header.
 macro_rules! again {
     ($header:ty, $ext:expr) => {{
         let header = <$header>::decode($ext).map_err(|error| error.to_string());
@@ -29,7 +30,7 @@ pub(crate) fn check(golden: &GoldenFrame, command: &Command) {
     let encoded = match golden.response {
         None => request(golden.request, &command.ext),
         Some(0) => response(golden.request, &command.ext),
-        // Of the answers that are no success only those of a pull carry a header, and not all of those do.
+        // Among the unsuccessful responses, only pull responses with these codes carry a header.
         Some(19..=21) => response(golden.request, &command.ext),
         Some(_) => return,
     };
@@ -108,7 +109,7 @@ fn response(request: i32, ext: &ExtFields) -> Result<ExtFields, String> {
     }
 }
 
-/// The short names, which [`send::SendRequest::encode`] does not write.
+/// Round-trips a send header with the short V2 field names, which [`send::SendRequest::encode`] does not write.
 fn send_v2(ext: &ExtFields) -> Result<ExtFields, String> {
     let header = send::SendRequest::decode(ext).map_err(|error| error.to_string())?;
     let mut encoded = ExtFields::default();

@@ -1,6 +1,7 @@
-//! Nonsense for the decoders: recorded frames with bytes changed, cut or repeated, by seeds that stay the same.
+//! Tests of the decoders with malformed input: recorded frames with bytes changed, truncated or repeated, using fixed
+//! seeds.
 //!
-//! `.fuzz/` runs the same two decoders under cargo-fuzz for as long as one likes.
+//! `.fuzz/` runs the same two decoders under cargo-fuzz for longer campaigns.
 
 use bytes::BytesMut;
 use mqcontainer::protocol::frame::{self, MAX_FRAME};
@@ -12,7 +13,7 @@ use crate::wire_format::golden;
 
 const MUTATIONS_PER_FRAME: u64 = 300;
 
-/// xorshift64*: enough chance for a test, and the same on every machine.
+/// The xorshift64* generator, which is random enough for a test and gives the same sequence on every machine.
 struct XorShift(u64);
 
 impl XorShift {
@@ -48,7 +49,7 @@ impl XorShift {
     }
 }
 
-/// Decodes as a connection does: frame by frame until more is needed or an error closes it.
+/// Decodes frames as a connection does, until the input is incomplete or invalid. Returns the number of frames.
 fn read_connection(bytes: &[u8]) -> usize {
     let mut input = BytesMut::from(bytes);
     let mut frames = 0;
@@ -68,7 +69,8 @@ fn read_connection(bytes: &[u8]) -> usize {
     frames
 }
 
-/// A record that is read is exactly as long as it says.
+/// Returns whether `bytes` starts with a valid record. If so, asserts that the parsed record has exactly its declared
+/// length.
 fn read_record(bytes: &[u8]) -> bool {
     let Ok(view) = RecordView::parse(bytes, BodyCrc::Trust) else {
         return false;
@@ -88,7 +90,7 @@ fn mutated_frames_never_panic_and_never_misread() {
             decoded += read_connection(&bytes);
         }
     }
-    assert!(decoded > 0, "some mutations leave a frame whole");
+    assert!(decoded > 0, "some mutated frames should still decode");
 }
 
 #[test]
@@ -111,7 +113,7 @@ fn random_bytes_are_rejected_unless_they_start_with_a_valid_length() {
     for seed in 0..20_000 {
         let mut rng = XorShift::new(seed);
         let mut bytes: Vec<u8> = (0..8 + rng.below(64)).map(|_| rng.below(256) as u8).collect();
-        // Half of it starts with a length that could be one.
+        // Give half of the inputs a plausible length prefix.
         if seed % 2 == 0 {
             bytes[..2].fill(0);
         }

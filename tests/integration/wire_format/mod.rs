@@ -1,7 +1,8 @@
-//! The wire format against frames of stock Java (`golden/`), and the decoders against nonsense.
+//! Tests of the wire format against frames recorded from unmodified Java RocketMQ (`golden/`), and of the decoders
+//! against malformed input.
 //!
-//! `golden`: every recorded frame is decoded, its typed header and body are read, and all of it is written again and compared.
-//! `hostile`: mutated frames and records, seeded, must never panic and never be misread.
+//! - `golden`: every recorded frame is decoded with its typed header and body, encoded again and compared.
+//! - `hostile`: frames and records mutated with fixed seeds must never cause a panic or be misread.
 
 mod auto_switch;
 mod bodies;

@@ -1,56 +1,57 @@
-//! Mistakes a program like this one could make, planted where the world drives it: each must be caught.
+//! Injected bugs for the master-slave simulation. The simulator plants each one in the code that drives the brokers,
+//! and an invariant must catch it.
 
-/// One of them.
+/// A bug that the simulator can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A producer is answered before its message is on disk.
+    /// A producer gets its response before its message is flushed to disk.
     RespondBeforeFlush,
-    /// A follower reports what is not on its disk.
+    /// A follower reports a log offset that it has not flushed yet.
     ReportBeforeFlush,
-    /// Two links of one follower count as two replicas.
+    /// Two replication links of one follower count as two replicas.
     CountLinks,
-    /// A follower does not cut its log back.
+    /// A follower does not truncate its log where it diverges from the leader's.
     SkipTruncation,
-    /// A report above what was sent is believed.
+    /// The leader trusts a reported offset that is beyond what it has sent.
     TrustInflatedReports,
-    /// A disk says it has synced and has not.
+    /// The disk reports a successful fsync but loses the data.
     LyingDisk,
-    /// A leader begins a life with the number of the one before.
+    /// A restarted leader reuses the epoch number of its previous incarnation.
     ReuseEpoch,
-    /// A bit of a frame is turned on its way.
+    /// A bit of a replication frame is flipped in transit.
     FlipBit,
-    /// The leader stops sending.
+    /// The leader stops sending new log data to its followers.
     SendNothingNew,
-    /// An answer goes out twice.
+    /// A response is sent twice.
     RespondTwice,
-    /// Recovery stops before the last record, and its number is given again.
+    /// Recovery stops before the last record, so that record's queue offset is assigned again.
     StopRecoveryEarly,
-    /// Retention deletes files of the log while what was made of them is only in memory.
+    /// Retention deletes commit log files while the data derived from them is only in memory.
     DeleteBeforeCheckpoint,
-    /// A master that joins its group leads without asking the others.
+    /// A pre-online master starts to lead without comparing its log with those of the other members.
     SkipPreOnlineComparison,
-    /// Followers are let in before such a master leads, and cut back to what it has.
+    /// A pre-online master accepts followers before it leads, so they truncate their logs to match its log.
     AcceptFollowersEarly,
-    /// What a follower gives up is not set aside.
+    /// A follower does not quarantine the part of its log that it truncates.
     SkipQuarantine,
-    /// A follower refuses records with a CRC among their properties that is not theirs.
+    /// A follower rejects records that have a CRC property which does not match the record.
     RejectUnusualProperties,
-    /// Recovery takes damage for the end of the log.
+    /// Recovery mistakes a corrupt record for the end of the log.
     TruncateAtCorruption,
-    /// A delayed message waits for the wall clock alone.
+    /// A delayed message becomes due by the wall clock alone, ignoring the steady clock.
     TrustWallClock,
-    /// A copy whose log begins late does not ask where quiet queues end.
+    /// A replica whose log starts above offset 0 does not ask the leader for the max offsets of idle queues.
     SkipQueueEndsQuery,
-    /// Nobody looks whose folder it is.
+    /// A broker opens a store directory without checking which broker owns it.
     OpenForeignStore,
-    /// Every broker says at once that it is ready.
+    /// Every broker reports that it is ready immediately, without catching up.
     ReadyAtOnce,
-    /// A queue of which all messages have expired counts from 0.
+    /// A queue whose messages have all expired restarts at queue offset 0.
     CountFromZero,
 }
 
 impl Bug {
-    /// Whether it is one of groups whose master joins them.
+    /// Returns whether the bug applies only to groups whose master goes through the pre-online phase.
     pub fn needs_pre_online(self) -> bool {
         matches!(self, Bug::SkipPreOnlineComparison | Bug::AcceptFollowersEarly)
     }

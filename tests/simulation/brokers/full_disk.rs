@@ -1,7 +1,8 @@
-//! One master on a small disk that reports its real usage, while timers, transactions and delayed messages are pending.
+//! Full-disk simulation: one master runs on a small disk that reports its real usage, while timers, transactions and
+//! delayed messages are pending.
 //!
-//! Invariants: every accepted message of these kinds is delivered in the end, timers and transactions exactly once, and
-//! the broker's own writes never use up the disk.
+//! Invariants: every accepted message of these kinds is eventually delivered, timers and transactions exactly once, and
+//! the broker's own writes never exhaust the disk.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +15,7 @@ use mqcontainer::store::{ReadMode, ScanLimit};
 use crate::brokers::timers::broker::{Broker, START_MILLIS, TOPIC};
 use crate::disk::{Crash, SimRng};
 
-/// 64 commit log files.
+/// Disk size, equal to 64 commit log files.
 const DISK_BYTES: usize = 2 << 20;
 const HOUR: i64 = 3_600_000;
 const SETTINGS: &str = "flushDiskType = \"SYNC_FLUSH\"\ntransactionCheckMax = 1000";
@@ -22,12 +23,12 @@ const HEARTBEAT: &str = r#"{"clientID":"producer","producerDataSet":[{"groupName
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MessageKind {
-    /// Forced cleaning may delete it.
+    /// A normal message, which forced cleanup may delete.
     Ordinary,
     Transaction,
-    /// With a delay in milliseconds.
+    /// A timer message with its delay in milliseconds.
     Timer(i64),
-    /// With a delay level and that level's delay.
+    /// A delayed message with its delay level and that level's delay in milliseconds.
     Delayed(u8, i64),
 }
 
@@ -36,7 +37,7 @@ struct World {
     /// Accepted messages by body, each with the earliest time at which it may be delivered.
     accepted: BTreeMap<String, (MessageKind, i64)>,
     sent: usize,
-    /// Whether the producer answers checks with a commit.
+    /// Whether the producer responds to transaction check-backs with a commit.
     commits: bool,
 }
 
@@ -52,9 +53,9 @@ impl World {
         100 * self.broker.disk.used_bytes() / DISK_BYTES
     }
 
-    /// Whether the broker has accepted the message.
+    /// Sends one message and returns whether the broker accepted it.
     fn send(&mut self, kind: MessageKind) -> bool {
-        // Commits are answered first, so that the last response is that of this send.
+        // Let the broker respond to queued commits first, so that the last response belongs to this send.
         self.broker.advance(0);
         self.sent += 1;
         let body = format!("{:0>2500}", self.sent);
@@ -73,7 +74,7 @@ impl World {
         response.code == response::SUCCESS
     }
 
-    /// Sends these kinds in turn until the disk is this full, or the broker refuses.
+    /// Sends messages of these kinds in rotation until disk usage reaches `percent` or the broker rejects one.
     fn fill(&mut self, kinds: &[MessageKind], percent: usize) {
         let mut kinds = kinds.iter().cycle().take(DISK_BYTES / 2_500);
         while self.used_percent() < percent && kinds.next().is_some_and(|kind| self.send(*kind)) {}
@@ -127,7 +128,7 @@ impl World {
         }
         let missing = self.missing();
         let (lost, all) = (missing.len(), self.accepted.len());
-        assert!(missing.is_empty(), "{name}: {lost} of {all} are not delivered, such as {:?}", missing[0]);
+        assert!(missing.is_empty(), "{name}: {lost} of {all} messages were not delivered, such as {:?}", missing[0]);
         let mut deliveries = BTreeMap::new();
         for (body, at) in &self.broker.delivered {
             let ((kind, due), count) = (self.accepted[body], deliveries.entry(body).or_insert(0));
@@ -135,7 +136,7 @@ impl World {
             assert!(*at >= due, "{name}: {kind:?} is delivered at {at} instead of {due}");
             assert!(*count == 1 || matches!(kind, MessageKind::Delayed(..)), "{name}: {kind:?} is delivered twice");
         }
-        assert_eq!(self.broker.disk.error_count(), 0, "{name}: the broker has used up its disk");
+        assert_eq!(self.broker.disk.error_count(), 0, "{name}: the broker ran out of disk space");
     }
 }
 
@@ -143,7 +144,7 @@ impl World {
 fn transaction_checks_leave_space_for_retention() {
     let mut world = World::new(0);
     world.fill(&[MessageKind::Transaction, MessageKind::Transaction, MessageKind::Ordinary], 82);
-    // The producer is away at first, so each round copies every half message.
+    // The producer does not respond at first, so each round of check-backs copies every half message.
     world.advance_seconds(100);
     world.finish("transactions");
 }
@@ -210,13 +211,15 @@ fn pending_work_survives_a_nearly_full_disk() {
         .for_each(run);
 }
 
-/// The broker crashes several times between copying delayed messages forward and saving their offsets.
+/// Regression seeds in which the broker crashes several times between copying delayed messages forward and saving their
+/// offsets.
 #[test]
 fn crashes_do_not_multiply_the_copies_of_delayed_messages() {
     [100_053, 100_247].into_iter().for_each(run);
 }
 
-/// Queues and the timer log grow during a pass over all files, until about two files are free.
+/// Regression seeds in which the consume queues and the timer log grow while retention works through all commit log
+/// files, until only about two files' worth of space is free.
 #[test]
 fn a_disk_with_only_its_headroom_left_drains() {
     [100_133, 100_328, 100_340, 100_341].into_iter().for_each(run);
@@ -236,9 +239,10 @@ fn a_killed_broker_starts_and_serves_reads_without_a_free_byte_or_inode() {
             let mut broker = Broker::new(0, &format!("{SETTINGS}\n{SPARSE_INDEX}\ncleanFileForciblyEnable = false"));
             broker.send("indexed", &[]);
             broker.advance(70_000);
-            // Several files, each with an unwritten end, that no checkpoint covers.
+            // Write several commit log files that no checkpoint covers, each with an unwritten tail.
             (0..20).for_each(|number| assert_eq!(broker.send(&format!("{number:0>3000}"), &[]).code, 0));
-            // Another program takes whatever becomes free, so only the first start has the reserve.
+            // Another program takes all space that becomes free, so only the first start can use the broker's reserve
+            // file.
             for start in 0..3 {
                 if start > 0 {
                     broker.disk.delete_durably(Path::new("/b/reserve"));
@@ -283,12 +287,16 @@ fn sends_that_need_a_new_queue_are_refused_before_inodes_run_out() {
             broker.last_response()
         };
         let refused: Vec<_> = (0..150).map(|number| send(&mut broker, number)).filter(|sent| sent.code != 0).collect();
-        assert!((60..80).contains(&refused.len()), "three inodes for each queue: {} refused", refused.len());
+        assert!(
+            (60..80).contains(&refused.len()),
+            "each queue needs three inodes, but {} sends were refused",
+            refused.len()
+        );
         assert_eq!(refused[0].code, response::SERVICE_NOT_AVAILABLE);
         assert!(refused[0].remark.as_ref().is_some_and(|remark| remark.contains("inodes")), "{:?}", refused[0]);
 
         broker.advance(70_000);
-        assert_eq!(send(&mut broker, 0).code, 0, "an existing queue takes messages");
+        assert_eq!(send(&mut broker, 0).code, 0, "an existing queue must still accept messages");
         assert_eq!(broker.disk.error_count(), 0);
         broker.disk.limit_inodes(None);
         broker.advance(10_000);

@@ -1,4 +1,4 @@
-//! What producers send and are told.
+//! Simulated producers: generates messages and records which of them were acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use crate::brokers::invariants::unique_offsets::AssignedOffsets;
 use crate::brokers::member::DELAY_LEVEL_MILLIS;
 use crate::disk::SimRng;
 
-/// What clients put into their messages: a sector of zeros, and what looks like the CRC of a record.
+/// Returns unusual but legal properties for some messages: a disk sector's worth of zeros, or a property that looks
+/// like a record's CRC.
 fn unusual_properties(number: u64) -> Option<String> {
     match number % 10 {
         3 => Some(format!("pad\u{1}{}\u{2}", "\0".repeat(1_100))),
@@ -23,66 +24,67 @@ fn unusual_properties(number: u64) -> Option<String> {
     }
 }
 
-/// One in ten is to come later: the number of its delay level.
+/// Returns the delay level of message `number`. One message in ten is delayed.
 fn delay_level(number: u64) -> Option<usize> {
     (number % 10 == 8).then(|| 1 + usize::try_from(number / 10).unwrap() % DELAY_LEVEL_MILLIS.len())
 }
 
-/// Where all messages go.
+/// The topic to which all messages are sent.
 pub const TOPIC: &str = "T";
 const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 
-/// The queue that gets few messages.
+/// Id of the queue that rarely gets a message.
 pub const QUIET_QUEUE: i32 = 2;
 
-/// Under which queue its messages are counted here: no topic has one of this number.
+/// Returns the queue key under which the offsets of a delay level are tracked. It is negative, so it cannot collide
+/// with a real queue id.
 pub fn delay_level_key(level: usize) -> i32 {
     -i32::try_from(level).unwrap()
 }
 
-/// The topic and the queue that are counted so.
+/// Returns the topic and queue id that a queue key stands for.
 pub fn topic_and_queue(queue_key: i32) -> (&'static str, i32) {
     if queue_key < 0 { (SCHEDULE_TOPIC, -queue_key - 1) } else { (TOPIC, queue_key) }
 }
 
-/// Without the queues that a turned bit has made of one of these.
+/// Removes the topics and queues that exist only because a bit was flipped in a record's topic or queue id.
 pub fn known_queues(mut ends: MaxOffsets) -> MaxOffsets {
     ends.retain(|topic, _| [TOPIC, SCHEDULE_TOPIC].contains(&topic.as_str()));
     ends.values_mut().for_each(|queues| queues.retain(|queue, _| (0..3).contains(queue)));
     ends
 }
 
-/// A message on its way to the leader.
+/// A message to be sent to the leader.
 pub struct Message {
     pub command: Command,
     pub body: Vec<u8>,
-    /// From 1; none of one that comes at once.
+    /// The delay level, starting at 1, or `None` if the message is not delayed.
     pub level: Option<usize>,
 }
 
-/// A message that a producer was told is safe.
+/// A message whose send succeeded.
 #[derive(Clone, Debug)]
 pub struct AcknowledgedMessage {
-    /// When it was told.
+    /// The simulated time of the response.
     pub acknowledged_at: i64,
     pub physical_offset: i64,
     pub body: Vec<u8>,
 }
 
-/// All producers.
+/// The combined state of all producers.
 #[derive(Default)]
 pub struct Load {
     pub pending: PendingRequests,
     pub offsets: AssignedOffsets,
     sent: BTreeMap<u64, (Vec<u8>, Option<usize>)>,
     pub acknowledged: Vec<AcknowledgedMessage>,
-    /// The same, with those that the leader was allowed to lose.
+    /// Like `acknowledged`, but also keeps the messages that the leader was allowed to lose.
     pub ever_acknowledged: Vec<AcknowledgedMessage>,
     message_count: u64,
 }
 
 impl Load {
-    /// The next message.
+    /// Generates the next message.
     pub fn next_message(&mut self, now: i64, rng: &mut SimRng) -> Message {
         self.message_count += 1;
         let length = if rng.percent(10) { 2_000 } else { 200 };
@@ -90,7 +92,7 @@ impl Load {
         body.resize(body.len() + usize::try_from(rng.below(length)).unwrap(), b'x');
         let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
         let queue = i32::try_from(rng.below(2)).unwrap();
-        // One gets so few that the files of the log with its messages may go before there are more.
+        // The quiet queue gets so few messages that retention may delete all of them before the next one arrives.
         let queue = if self.message_count % 400 == 5 { QUIET_QUEUE } else { queue };
         let level = delay_level(self.message_count);
         let delay = level.map(|level| format!("DELAY\u{1}{level}\u{2}"));
@@ -120,7 +122,7 @@ impl Load {
         self.sent.insert(request, (body, level));
     }
 
-    /// An answer; where the message lies and ends when the producer was told that it is safe.
+    /// Handles the response to a send. Returns the message if the send succeeded.
     pub fn on_response(
         &mut self,
         at: i64,
@@ -132,8 +134,8 @@ impl Load {
         let Ok(header) = SendResponse::decode(&response.ext) else { return Ok(None) };
         let stored = message_id::decode(header.msg_id).map(|(_, physical_offset)| physical_offset.0);
         let Some(physical_offset) = stored else { return Ok(None) };
-        // Stored but late answers (10, 12) have a place too, which nobody else may get.
-        // The number of a delayed one is that in the queue of its level.
+        // A message stored with a flush or replication timeout (codes 10 and 12) also has a queue offset that must not
+        // be assigned again. The offset of a delayed message refers to the queue of its delay level.
         let queue = level.map_or(header.queue_id.0, delay_level_key);
         self.offsets.assign(queue, header.queue_offset.0, physical_offset)?;
         if response.code != 0 {
@@ -145,12 +147,13 @@ impl Load {
         Ok(Some(acknowledged))
     }
 
-    /// The acknowledged messages behind `end`.
+    /// Returns the acknowledged messages at or after the physical offset `end`.
     pub fn acknowledged_from(&self, end: i64) -> impl Iterator<Item = &AcknowledgedMessage> {
         self.acknowledged.iter().filter(move |message| message.physical_offset >= end)
     }
 
-    /// The leader died: nobody waits, and messages it had not to keep may be gone.
+    /// Forgets the pending requests after the leader has crashed. Messages that it was not required to keep may be
+    /// lost.
     pub fn on_leader_crash(&mut self) {
         self.pending.on_broker_crash();
         self.sent.clear();

@@ -1,4 +1,5 @@
-//! One broker of the world: its machine, owned here as the actor owns it, and what the task of its link knows.
+//! One simulated broker. It owns its `Machine`, as the actor does in production, and holds the state of its replication
+//! tasks.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -28,64 +29,65 @@ use crate::brokers::network::LinkId;
 use crate::brokers::turn_effects::TurnEffects;
 use crate::disk::SimDisk;
 
-/// Small files, so that a run crosses several.
+/// Commit log file size. It is small so that a run spans several files.
 const SEGMENT_BYTES: u64 = 16 * 1024;
 
-/// How long messages wait, by their level.
+/// The delay of each delay level, starting with level 1.
 pub const DELAY_LEVEL_MILLIS: [i64; 3] = [1_000, 3_000, 8_000];
 
-/// The local day of all runs.
+/// The local calendar day passed to every turn. It never changes.
 const DAY: i64 = 1;
 
-/// A broker, whether it lives or not.
+/// A broker of the group, running or not.
 pub struct Member {
     pub config: Arc<Broker>,
-    /// The machine it runs on; several members of one machine are brokers of one container.
+    /// The host that the broker runs on. Members with the same host are brokers of one container.
     pub node: usize,
     pub running: Option<RunningBroker>,
     pub incarnations: u64,
-    /// When it will be asked again; other wake-ups are out of date.
+    /// The time of the next scheduled turn. Wake-up events for any other time are stale.
     pub next_turn_at: Option<i64>,
 }
 
-/// A broker that lives.
+/// The state of one incarnation of a broker.
 pub struct RunningBroker {
     pub incarnation: u64,
     pub machine: Machine,
-    /// What has come since its last turn.
+    /// Inputs received since the last turn.
     inputs: Inputs,
-    /// What links know of its log.
+    /// The state of the commit log as seen by the replication tasks.
     pub log: LogState,
-    /// Frames that a planted mistake has refused.
+    /// Number of frames rejected by an injected bug.
     refused_frames: u64,
     pub next_request_id: u64,
     pub follower: Follower,
     pub link: Option<LinkId>,
-    /// Whose log it copies.
+    /// The member whose log this broker replicates.
     pub upstream: Option<usize>,
-    /// That has changed, and the task of its link has not seen it.
+    /// Whether `upstream` has changed and the replication task has not noticed yet.
     pub leader_changed: bool,
-    /// Whether its machine knows that it follows somebody.
+    /// Whether the `Machine` was last notified that the broker is following a leader.
     pub reported_following: bool,
-    /// Whom the NameServers have named last, and when it decided to lead.
+    /// The group members that the NameServers listed most recently. `members_at_promotion` is that list as of the
+    /// broker's decision to lead.
     pub listed_members: Option<Members>,
     pub members_at_promotion: Option<Members>,
-    /// Whether it has begun to lead, and the world has looked at it.
+    /// Whether the broker has started to lead and the simulator has run its checks for a new leader.
     pub has_led: bool,
-    /// Requests of other members that wait for its answer.
+    /// The call ids of requests from other members that await this broker's response.
     pub pending_calls: BTreeMap<RequestId, u64>,
-    /// The leader's ends of its links; whether the follower has said where it begins.
+    /// The leader's side of each replication link, with a flag for whether the follower has reported its start offset.
     pub senders: Vec<(LinkId, Sender, bool)>,
-    /// What its link waits for before it asks for bytes.
+    /// The handshake step that must complete before the follower requests log data.
     pub handshake: Option<Handshake>,
-    /// What has come over its links and is to be compared.
+    /// Log ranges received by replication that have yet to be compared with the leader's log.
     pub unverified_ranges: Vec<ReplicatedRange>,
-    /// How far it is as a copy.
+    /// How far this broker has caught up with its leader.
     pub replication_status: Option<CatchUpStatus>,
     bug: Option<Bug>,
 }
 
-/// A part of a leader's log, and the life of that leader that has sent it.
+/// A range of a leader's log, with the incarnation of the leader that sent it.
 pub struct ReplicatedRange {
     pub leader: usize,
     pub incarnation: u64,
@@ -93,37 +95,39 @@ pub struct ReplicatedRange {
     pub end: PhysicalOffset,
 }
 
-/// What a follower and its leader do before bytes come.
+/// A step of the replication handshake that a follower must complete before it receives log data.
 pub enum Handshake {
-    /// The log is cut back to there; it had refused so much before.
+    /// The log is being truncated to `to`. `refused` is the count of rejected frames beforehand; an increase means that
+    /// the truncation was refused.
     Truncate { to: PhysicalOffset, refused: u64, epochs: Epochs },
-    /// The leader's epochs go to disk.
+    /// The leader's epochs are being persisted.
     AdoptEpochs(Epochs),
 }
 
-/// What the task of a link does next.
+/// The next action of a follower's replication task.
 pub enum HandshakeStep {
-    /// It asks for bytes.
+    /// Request log data from the leader.
     Replicate,
     Wait,
-    /// It gives the machine the leader's epochs.
+    /// Pass the leader's epochs to the `Machine`.
     AdoptEpochs(Epochs),
-    /// The log was not cut: the link ends.
+    /// Close the link, because the log was not truncated.
     Close,
 }
 
-/// Which member has this address: `127.0.0.1:port` for requests, one more for the log.
+/// Returns the index of the member with this address. It accepts both the request port and the replication port, which
+/// is one higher.
 pub fn member_at(address: &str) -> Option<usize> {
     let port: usize = address.rsplit_once(':')?.1.parse().ok()?;
     Some((port - 10_911) / 10)
 }
 
-/// A broker of group `a` with these lines of configuration.
+/// Builds the configuration of a broker in group `a`, with additional configuration lines.
 pub fn config(id: u64, config_lines: &str) -> Arc<Broker> {
     config_for_group("a", id, config_lines)
 }
 
-/// The same of another group, with a wrong folder.
+/// Builds the configuration of a broker in the group `name`. The store path does not depend on the group.
 pub fn config_for_group(name: &str, id: u64, config_lines: &str) -> Arc<Broker> {
     let port = 10_911 + 10 * id;
     let delays = DELAY_LEVEL_MILLIS.map(|millis| format!("{}s", millis / 1_000)).join(" ");
@@ -148,7 +152,7 @@ pub fn config_for_group(name: &str, id: u64, config_lines: &str) -> Arc<Broker> 
 }
 
 impl Member {
-    /// Opens store and tables, unless the disk does not let it.
+    /// Starts a new incarnation by opening the store and metadata tables. Fails if they cannot be opened.
     pub fn start(&mut self, disk: &SimDisk, now: Now, seed: u64, bug: Option<Bug>) -> Result<(), String> {
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let opened = mqcontainer::broker::open(&self.config, &shared, now, seed, &Progress::default());
@@ -183,12 +187,12 @@ impl Member {
 }
 
 impl RunningBroker {
-    /// Something has come; it waits for the next turn.
+    /// Queues an input for the next turn.
     pub fn push_input(&mut self, input: Input) {
         self.inputs.push(input);
     }
 
-    /// A request has come; the number under which it will be answered.
+    /// Queues a client request and returns the id that its response will carry.
     pub fn request(&mut self, command: Command) -> RequestId {
         let id = RequestId(self.next_request_id);
         self.next_request_id += 1;
@@ -197,7 +201,7 @@ impl RunningBroker {
         id
     }
 
-    /// A turn with all that has come since the last one.
+    /// Runs one turn with all inputs received since the last one.
     pub fn turn(&mut self, now: Now) -> TurnEffects {
         let mut effects = TurnEffects::new(self.machine.store.view());
         self.machine.turn(now, DAY, &mut self.inputs, &mut effects);
@@ -218,9 +222,9 @@ impl RunningBroker {
         effects
     }
 
-    /// The NameServers have said who is in the group.
+    /// Handles a list of the group's members from the NameServers.
     pub fn on_members_listed(&mut self, members: Members, config: &Broker) {
-        // A slave learns from them where its master is, too.
+        // A slave also learns its master's address from this list.
         if config.identity.id != BrokerId::MASTER && members.0.contains_key(&BrokerId::MASTER) {
             self.follow(Some(0));
         }
@@ -228,13 +232,13 @@ impl RunningBroker {
         self.push_input(Input::Event(Event::MembersUpdated(members)));
     }
 
-    /// Another log to copy; the link's task sees it when it looks.
+    /// Sets the member to replicate from. The replication task notices the change at its next step.
     fn follow(&mut self, leader: Option<usize>) {
         self.leader_changed |= self.upstream != leader;
         self.upstream = leader;
     }
 
-    /// Its machine wants it to follow that one, or nobody.
+    /// Handles the `Machine`'s request to follow `upstream`. A default `upstream` means to follow no broker.
     pub fn on_follow_action(&mut self, upstream: &Upstream, config: &Broker) {
         if config.identity.id == BrokerId::MASTER && *upstream == Upstream::default() {
             self.members_at_promotion = self.listed_members.clone();
@@ -242,7 +246,7 @@ impl RunningBroker {
         self.follow(upstream.ha_address.as_deref().and_then(member_at));
     }
 
-    /// What the task of its link does next, by what it knows of the log.
+    /// Advances the handshake according to the state of the log, and returns the replication task's next action.
     pub fn advance_handshake(&mut self) -> HandshakeStep {
         match self.handshake.take() {
             None => HandshakeStep::Replicate,
@@ -267,13 +271,13 @@ impl RunningBroker {
         }
     }
 
-    /// Whether its log is being cut back.
+    /// Returns whether a truncation of the log is in progress.
     pub fn is_truncating(&self) -> bool {
         let is_finished = |to: PhysicalOffset, refused: u64| self.log.end <= to || self.log.rejected_frames != refused;
         matches!(&self.handshake, Some(Handshake::Truncate { to, refused, .. }) if !is_finished(*to, *refused))
     }
 
-    /// The leader has sent bytes.
+    /// Handles log data received from the leader.
     pub fn on_bytes_received(&mut self, now: Now, (epoch, at): (i32, PhysicalOffset), bytes: bytes::Bytes) {
         let begins_late = at.0 > 0 && self.machine.store.written().0 == 0;
         let received = LinkEvent::Received { epoch, at, bytes: bytes.clone(), term: None };
@@ -281,7 +285,7 @@ impl RunningBroker {
             Some(Bug::RejectUnusualProperties) if bytes.windows(8).any(|window| window == b"__CRC32#") => {
                 self.refused_frames += 1
             }
-            // Past the function that decides what a link may do to the log.
+            // Write to the store directly, bypassing the function that validates replicated data.
             Some(Bug::SkipQueueEndsQuery) if begins_late => {
                 if self.machine.store.append_raw(at, bytes, now.wall).is_ok() {
                     self.push_input(Input::Event(Event::Replication(received)));
@@ -291,7 +295,7 @@ impl RunningBroker {
         }
     }
 
-    /// The leader's log parts from this one, which is to give up its end.
+    /// Truncates the log to `to`, where it diverges from the leader's log.
     pub fn truncate(&mut self, to: PhysicalOffset) {
         match self.bug {
             Some(Bug::SkipQuarantine) => self.refused_frames += u64::from(self.machine.store.truncate(to).is_err()),
@@ -299,9 +303,9 @@ impl RunningBroker {
         }
     }
 
-    /// A follower has said where it begins, or how far it is.
+    /// Handles a follower's offset report. The first report on a link gives the follower's start offset.
     pub fn on_report(&mut self, now: Now, (link, broker): (LinkId, BrokerId), (is_first, end): (bool, PhysicalOffset)) {
-        // Counting links instead of replicas: each link looks like a replica of its own.
+        // With `Bug::CountLinks`, each link gets its own broker id and so counts as a separate replica.
         let counted_as =
             if self.bug == Some(Bug::CountLinks) { BrokerId(1_000 + link.0.cast_signed()) } else { broker };
         let session = SessionId(link.0);

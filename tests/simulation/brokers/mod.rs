@@ -1,25 +1,29 @@
-//! Leader and followers in a world that is hostile and repeats itself: one thread, one queue of events, all chance from a seed.
+//! Deterministic simulation of a master and its slaves (here: leader and followers) under faults. It runs on one thread
+//! with one event queue, and all randomness comes from a seed.
 //!
 //! ```text
-//! seed -> options (flush, copies, co-location, joining, delays, faults)
-//!   heap of (time, number, event) --> member: machine + links' pure ends --> jobs, files, messages --> heap
-//!                                     invariants look at every step
-//! phase one: load and faults        phase two: everything heals, the logs must become equal
+//! seed -> options (flush mode, replicas, co-location, pre-online, delays, faults)
+//!   queue of (time, id, event) --> member: Machine + replication state --> jobs, files, messages --> queue
+//!                                  invariants are checked at every step
+//! phase one: load and faults       phase two: all faults heal, and the logs must converge
 //! ```
 //!
-//! The brokers are the product's own: `broker::open`, `Machine` with its turn, `Sender`, `Follower`; only what the actor and the links' tasks
-//! do with a runtime is done here (surroundings.rs). Faults: a machine dies with all its brokers, with or without its page cache; one broker dies
-//! and its neighbours go on; ways are cut, in one direction too; links break; a disk fails to sync.
+//! The brokers run production code: `broker::open`, `Machine` and its turns, `Sender` and `Follower`. The simulator
+//! replaces only what the actor and the replication tasks do with an async runtime (see `turn_effects.rs` and
+//! `world/`).
 //!
-//! Members of a DLedger group have a world of their own (dledger/), and so have Controllers with their brokers (controlled/).
+//! Faults: a host crashes with all its brokers, with or without losing its page cache; one broker crashes while the
+//! others on its host continue; the network is partitioned, possibly in one direction only; links break; fsync fails.
+//! Runs also include delayed messages, wall clock steps, rolling disk replacements, and brokers started on another
+//! broker's store.
 //!
-//! Messages are delayed too, clocks are set, disks are replaced one after the other, and brokers find the folders of others.
+//! In some runs the master goes through the pre-online phase before it leads: a NameServer lists the members, they
+//! query each other, and the master replicates from a slave that has a longer log.
 //!
-//! In a share of the groups the master joins before it leads: a NameServer names members, they ask each other, and the master follows
-//! a slave that has more.
+//! DLedger groups have their own simulation in `dledger/`, and Controllers with their brokers in `controlled/`.
 //!
-//! `SIM_SEED=n cargo test --test simulation brokers::seeds -- --nocapture` repeats one seed and tells its story; `SIM_SEEDS=n` (from `SIM_FROM`)
-//! runs so many; with `SIM_JOINS=1` all groups join, with `SIM_JOINS=0` none. Seeds that once failed are in `seeds.rs`.
+//! `SIM_SEED=n cargo test --test simulation brokers::seeds --
+//! --nocapture` replays one seed and prints its trace. `SIM_SEEDS=n` runs n seeds, starting at `SIM_FROM`. With `SIM_JOINS=1` all runs use the pre-online phase, and with `SIM_JOINS=0` none do. Regression seeds are listed in `seeds.rs`.
 
 mod bugs;
 mod controlled;

@@ -1,23 +1,25 @@
-//! Links between brokers: in order and without loss while they stand, as TCP is; cut, one-way cut and slow as networks are.
+//! Simulated network between brokers. Like TCP, an open link delivers messages in order and without loss. Links can be
+//! slow, and partitioned in one or both directions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mqcontainer::protocol::ha::{Report, TransferHeader, Welcome};
 
-/// One connection.
+/// Identifies one replication connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkId(pub u64);
 
-/// What it carries.
+/// A message on a replication link.
 #[derive(Clone, Debug)]
 pub enum LinkMessage {
-    /// What it says of its log is looked at when it reports.
+    /// The follower's greeting. It carries no log state here; the leader checks the follower's log when the first
+    /// report arrives.
     Hello,
     Welcome(Welcome),
     Frame(TransferHeader, Bytes),
     Report(Report),
-    /// The other side is gone.
+    /// The peer has closed the connection.
     End,
 }
 
@@ -26,17 +28,17 @@ pub enum LinkMessage {
 pub struct Link {
     pub follower: usize,
     pub leader: usize,
-    /// The leader's life that this link leads to; what a dead leader sent may still arrive.
+    /// The leader incarnation that this link connects to. Data sent by a leader may still arrive after it has crashed.
     pub incarnation: u64,
-    /// When the last message of each direction arrives: to the follower, to the leader.
+    /// Arrival time of the latest message in each direction: to the follower, then to the leader.
     last_arrival: [i64; 2],
-    /// What waits for the way to be free again.
+    /// Messages in each direction that are held back until the partition heals.
     held: [Vec<LinkMessage>; 2],
-    /// Which side knows that it is over.
+    /// Whether each side has seen the connection close.
     closed: [bool; 2],
 }
 
-/// All connections, and which ways between machines are cut.
+/// All connections, and the directed partitions between hosts.
 #[derive(Debug, Default)]
 pub struct Network {
     pub links: BTreeMap<LinkId, Link>,
@@ -44,7 +46,7 @@ pub struct Network {
     next_link_id: u64,
 }
 
-/// Which way a message goes.
+/// The direction of a message on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     ToFollower,
@@ -60,7 +62,7 @@ impl Network {
         id
     }
 
-    /// One side hears that the link is over; when both know, nothing is left of it.
+    /// Records that one side has seen the link close. The link is removed once both sides have.
     pub fn mark_closed(&mut self, id: LinkId, direction: Direction) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.closed[direction as usize] = true;
@@ -83,12 +85,13 @@ impl Network {
         !self.partitioned.is_empty()
     }
 
-    /// Whether some way from this machine is cut.
+    /// Returns whether this host is cut off from sending to any other host.
     pub fn has_outbound_partition(&self, from: usize) -> bool {
         self.partitioned.iter().any(|(cut, _)| *cut == from)
     }
 
-    /// Sends a message: when it arrives, or `None` while the way is cut.
+    /// Sends a message and returns it with its arrival time. Returns `None` if a partition holds it back or the link is
+    /// gone.
     pub fn send(
         &mut self,
         id: LinkId,
@@ -107,7 +110,7 @@ impl Network {
         Some((link.last_arrival[index], message))
     }
 
-    /// Every way is free again: what has waited, in its order.
+    /// Removes all partitions and returns the messages that were held back, in order.
     pub fn heal(&mut self) -> Vec<(LinkId, Direction, LinkMessage)> {
         self.partitioned.clear();
         let mut waiting = Vec::new();

@@ -1,30 +1,37 @@
-//! Ranges of seeds, seeds that once failed, and planted bugs.
+//! Test entry points of the master-slave simulation: seed ranges, regression seeds and injected bugs.
 
 use crate::brokers::bugs::Bug;
 use crate::brokers::world::{self, Coverage, StartupMode};
 
-/// Seeds of an ordinary run.
+/// Default number of seeds.
 const SEEDS: u64 = 300;
 
-/// After so many violations a range of seeds ends.
+/// Number of violations after which a seed range is abandoned.
 const VIOLATIONS_MAX: usize = 20;
 
-/// Seeds within which each planted bug is found.
+/// Number of seeds within which each injected bug must be caught.
 const BUG_SEEDS: u64 = 100;
 
-/// What does harm in few worlds is looked for from the first of them on.
+/// Bugs that only few seeds expose, each with the first such seed. The search for the bug starts there.
 const FIRST_EXPOSING_SEEDS: [(Bug, u64); 3] =
     [(Bug::CountLinks, 140), (Bug::SkipTruncation, 591), (Bug::CountFromZero, 342)];
 
-/// Seeds that once failed, each for a mistake that is mended: 3, a leader that had lost everything and a follower without an
-/// epoch in common with it; 28, bytes of a failed sync that a restarted broker took for safe; 176, a check that looked at what
-/// a dead leader had sent; 1399, bytes of an epoch that a crash found on disk without the epoch. Of groups whose master joins: 205, an
-/// epoch that began at bytes a power failure took, and whose number was given again; 649, a disk that gave an unsynced file its name.
-/// 38, a slave that was ready before its disk had what it copied; 58, a delayed message that came early because a clock was set back; 91, a
-/// link that was made anew without a pause for as long as the log refused what came. 3402, a file of the log that was made after retention had
-/// deleted it; 13613, a number that no file has a place for, believed because no other message of its queue was there. 36487, ends of queues
-/// that one slave had told, kept for the log of another; 41012, a failed sync of which only the job heard that makes the next file.
-/// 46394, files of queues that were gone behind a checkpoint without a sum.
+/// Seeds that exposed a bug that has since been fixed:
+///
+/// - 3: a leader had lost all its data and had no epoch in common with a follower.
+/// - 28: a restarted broker treated the bytes of a failed fsync as durable.
+/// - 176: a check of the simulator compared data that a crashed leader had sent.
+/// - 1399: after a crash, an epoch's log data was on disk but the epoch was not.
+/// - 205 (pre-online): an epoch began in data that a power failure lost, and its number was reused.
+/// - 649 (pre-online): the disk persisted the name of a file whose content was not fsynced.
+/// - 38: a slave reported itself ready before the replicated data was on its disk.
+/// - 58: a delayed message was delivered early because a clock was set back.
+/// - 91: a link reconnected without backoff for as long as the log rejected the received data.
+/// - 3402: a commit log file was created after retention had deleted it.
+/// - 13613: a queue offset that fits in no file was trusted, because its queue had no other message.
+/// - 36487: queue max offsets reported by one slave were kept for the log of another.
+/// - 41012: a failed fsync was reported only to the job that creates the next file.
+/// - 46394: consume queue files were missing, and the checkpoint that covered them had no checksum.
 const REGRESSION_SEEDS: [(u64, StartupMode); 15] = [
     (3, StartupMode::Immediate),
     (28, StartupMode::Immediate),
@@ -47,7 +54,7 @@ fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Every seed joins with `SIM_JOINS=1`, none with `SIM_JOINS=0`.
+/// Returns the startup mode: every seed uses the pre-online phase with `SIM_JOINS=1`, and none with `SIM_JOINS=0`.
 fn startup_mode() -> StartupMode {
     match env_number("SIM_JOINS") {
         None => StartupMode::FromSeed,
@@ -56,7 +63,7 @@ fn startup_mode() -> StartupMode {
     }
 }
 
-/// One seed; a panic is a violation too.
+/// Runs one seed. A panic counts as a violation.
 fn run_seed(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> Result<Coverage, String> {
     let outcome = std::panic::catch_unwind(|| world::run(seed, startup_mode, bug));
     outcome.unwrap_or_else(|panic| {

@@ -1,4 +1,4 @@
-//! What a turn of a broker asks of its surroundings, written down: the world carries it out later, loses it or lets it fail.
+//! Recorded effects of one broker turn. The simulator later executes them, drops them or makes them fail.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use mqcontainer::store::{Job, ReadError, ReadMode, View};
 
 use crate::brokers::member::member_at;
 
-/// What a file holds.
+/// The kind of metadata file to write.
 #[derive(Clone, Copy)]
 pub enum FileKind {
     Table(ConfigFile),
@@ -27,11 +27,11 @@ pub enum FileKind {
 pub struct FileWrite {
     pub kind: FileKind,
     pub content: Vec<u8>,
-    /// What must be on disk before.
+    /// A hook that flushes the data which must be durable before this file is written.
     pub before: Option<PrePersistHook>,
 }
 
-/// A request to another member; to the one whose log is copied when none is named.
+/// A request to another member. If `to` is `None`, it goes to the member that the sender replicates from.
 pub struct Call {
     pub to: Option<usize>,
     pub command: Command,
@@ -39,14 +39,14 @@ pub struct Call {
     pub then: AfterCall,
 }
 
-/// The search of a reset, which every world runs as it runs scans.
+/// Wraps the offset search of an offset reset as a `Scan`, so that every simulation can run it like any other scan.
 pub fn offset_search(search: OffsetSearch) -> Arc<dyn Scan> {
     #[derive(Debug)]
     struct Search(OffsetSearch);
 
     impl Scan for Search {
-        fn read(&self, view: &View, patience: ReadMode) -> Result<Event, ReadError> {
-            let offsets = mqcontainer::broker::offsets_by_time(view, &self.0, patience)?;
+        fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+            let offsets = mqcontainer::broker::offsets_by_time(view, &self.0, read_mode)?;
             Ok(Event::OffsetsFound { search: Box::new(self.0.clone()), offsets: Ok(offsets) })
         }
 
@@ -57,7 +57,7 @@ pub fn offset_search(search: OffsetSearch) -> Arc<dyn Scan> {
     Arc::new(Search(search))
 }
 
-/// All that a turn leaves to the world.
+/// All effects of one turn, for the simulator to execute.
 pub struct TurnEffects {
     view: View,
     pub replies: Vec<(RequestId, Command)>,
@@ -66,18 +66,18 @@ pub struct TurnEffects {
     pub jobs: Vec<Job>,
     pub files: Vec<FileWrite>,
     pub calls: Vec<Call>,
-    /// Delay levels that want to be read, from where on.
+    /// Delay levels to read, each with the queue offset to start at.
     pub delayed_reads: Vec<(usize, QueueOffset)>,
     pub scans: Vec<Arc<dyn Scan>>,
-    /// What other masters are to store.
+    /// Bodies of messages that escape to another master, each with its follow-up action.
     pub escapes: Vec<(Vec<u8>, AfterEscape)>,
     pub new_upstream: Option<Upstream>,
-    /// Parts of the log with messages that this broker has numbered.
+    /// The commit log ranges in which this broker appended messages itself, as opposed to replicating them.
     pub appended: Vec<(PhysicalOffset, PhysicalOffset)>,
 }
 
 impl TurnEffects {
-    /// None yet; the view is that of the broker's store.
+    /// Creates an empty set of effects. `view` is a view of the broker's store.
     pub fn new(view: View) -> TurnEffects {
         TurnEffects {
             view,
@@ -132,7 +132,8 @@ impl Host for TurnEffects {
             Action::FindOffsets { search } => self.scans.push(offset_search(*search)),
             Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
             Action::SetUpstream(upstream) => self.new_upstream = Some(upstream),
-            // Nobody pulls here, and nobody looks at what NameServers are told.
+            // The simulations do not pull messages or inspect NameServer registrations, so the other actions are
+            // ignored.
             _ => {}
         }
     }

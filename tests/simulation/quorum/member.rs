@@ -1,4 +1,4 @@
-//! One member: a log among its copies, its bytes, and a sum that is made of its entries.
+//! One member of the test group: a replicated log, the store that holds it, and the sum of its entries.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use mqcontainer::store::{Append, CommitOffsetSource, NewMessage, Options, Progre
 
 use crate::support;
 
-/// Entries are messages of this topic.
+/// The topic under which log entries are stored as messages.
 const TOPIC: &str = "SUM";
-/// Bytes that are copied in one step.
+/// The maximum number of bytes replicated in one step.
 const REPLICATION_BYTES_MAX: usize = 4_096;
 
 pub struct Member {
@@ -35,7 +35,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// Its files of before, if there are any. What it has promised is kept in the file `promises`, its epochs in `epochs`.
+    /// Opens a member, reusing its files if they exist. The Raft hard state is kept in the file `promises`, and the
+    /// epochs in `epochs`.
     pub fn open(root: &Path, id: usize, now: i64) -> Member {
         std::fs::create_dir_all(root).unwrap();
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
@@ -68,7 +69,7 @@ impl Member {
             was_elected: false,
             sum: 0,
         };
-        // The sum is in memory only: it is made again of what is committed.
+        // The sum is kept only in memory, so it is rebuilt from the committed entries.
         member.apply(0);
         member
     }
@@ -81,7 +82,7 @@ impl Member {
         self.following.map(|(_, leader)| leader)
     }
 
-    /// Another member says something.
+    /// Handles a message from another member.
     pub fn receive(&mut self, from: MemberId, message: Message) {
         self.handle_event(Event::Message { from, message });
     }
@@ -96,7 +97,7 @@ impl Member {
         LogExtent { end, durable: end, has_disk_space: true }
     }
 
-    /// What follows from all that it has heard and from the time; returns what it says.
+    /// Advances the time, applies all pending effects and returns the messages to send.
     pub fn turn(&mut self, now: i64) -> Vec<(MemberId, Message)> {
         self.now = time_at(now);
         self.log.set_time(self.now.steady);
@@ -151,7 +152,7 @@ impl Member {
         }
     }
 
-    /// An entry of the leader.
+    /// Appends an entry. The member must be the leader.
     pub fn add(&mut self, number: i64) {
         self.append(TOPIC, number.to_string());
     }
@@ -163,7 +164,8 @@ impl Member {
         appended.into_iter().next().unwrap().unwrap().end
     }
 
-    /// What links do: the log becomes that of the leader, as far as both are in one term.
+    /// Performs one step of replication from `leader`, in place of a real link. Does nothing unless both are in the
+    /// same term.
     pub fn replicate_from(&mut self, leader: &mut Member) {
         let Some((term, _)) = self.following else { return };
         let is_linked = |member: &Option<quorum::Member>| member.as_ref().is_some_and(|member| member.term() == term);
@@ -179,9 +181,9 @@ impl Member {
             } else {
                 epochs.consistent_point_with_elected(own_end, leader_epochs, leader_end)
             };
-            let common_end = common_end.expect("members of one group have something in common");
+            let common_end = common_end.expect("the logs of one group must have a common prefix");
             if common_end < own_end {
-                // A job does it; the next step looks again.
+                // Truncation runs as a store job. The next step compares the logs again.
                 return self.store.truncate(common_end).unwrap();
             }
             self.log.epoch_log.adopt(Epochs::clone(leader_epochs));
@@ -198,12 +200,12 @@ impl Member {
         leader.handle_event(Event::Matched { member: self.id, term, end });
     }
 
-    /// Entries that are committed and shown.
+    /// Returns the number of entries that are committed and readable.
     fn committed_count(&self) -> i64 {
         self.store.view().queue_range(TOPIC, QueueId(0)).max.0
     }
 
-    /// The state machine: entries from that number on are added.
+    /// Applies the committed entries from queue offset `from` onward by adding them to the sum.
     fn apply(&mut self, from: i64) {
         let view = self.store.view();
         for offset in from..self.committed_count() {

@@ -1,5 +1,5 @@
-//! A small state machine on a replicated log, without a broker: three members keep one sum, and go on with it when their leader is gone.
-//! `controller` has the real one.
+//! Test of the replicated log with a minimal state machine instead of a broker: three members maintain a sum and
+//! continue after losing their leader. The `controller` module tests the real Controller state machine.
 
 #![allow(clippy::disallowed_methods, reason = "tests")]
 
@@ -10,10 +10,10 @@ use mqcontainer::protocol::raft::{MemberId, Message};
 
 use member::Member;
 
-/// Simulated milliseconds of one step.
+/// The simulated duration of one step.
 const STEP_MILLIS: i64 = 10;
 
-/// Three members, and what they say to each other.
+/// Three members and the messages in flight between them.
 struct Group {
     members: Vec<Option<Member>>,
     in_flight: Vec<(usize, MemberId, Message)>,
@@ -26,7 +26,7 @@ impl Group {
         Group { members, in_flight: Vec::new(), now: 0 }
     }
 
-    /// Everybody hears what was said to it, does what follows, and copies from its leader.
+    /// Delivers the messages in flight, runs a turn of each member and replicates from the leader to its followers.
     fn step(&mut self) {
         self.now += STEP_MILLIS;
         let in_flight = std::mem::take(&mut self.in_flight);
@@ -58,7 +58,7 @@ impl Group {
             }
             self.step();
         }
-        panic!("not within 20 s: {description}");
+        panic!("timed out after 20 s waiting until {description}");
     }
 
     fn leader(&self) -> Option<usize> {
@@ -79,19 +79,19 @@ impl Group {
 fn replicated_sum_survives_leader_loss() {
     let dir = tempfile::tempdir().unwrap();
     let mut group = Group::start(dir.path());
-    group.run_until("somebody leads", |group| group.leader().is_some());
+    group.run_until("a leader is elected", |group| group.leader().is_some());
     (1..=10).for_each(|number| group.add(number));
-    group.run_until("all have the sum", |group| group.sums() == [55; 3]);
+    group.run_until("all members have the sum", |group| group.sums() == [55; 3]);
 
-    // What nobody else has may be lost, and what was committed is not.
+    // An entry that only the leader has may be lost, but committed entries must survive.
     let first = group.leader().unwrap();
     group.add(1_000);
     group.members[first] = None;
-    group.run_until("another one leads", |group| group.leader().is_some());
+    group.run_until("a new leader is elected", |group| group.leader().is_some());
     group.add(5);
-    group.run_until("both have the sum", |group| group.sums() == [60; 2]);
+    group.run_until("both survivors have the sum", |group| group.sums() == [60; 2]);
 
-    // It comes back with an entry too many, and gives it up.
+    // The old leader restarts with an uncommitted entry and must truncate it.
     group.members[first] = Some(Member::open(&dir.path().join(first.to_string()), first, group.now));
-    group.run_until("all have the sum again", |group| group.sums() == [60; 3]);
+    group.run_until("all members have the sum again", |group| group.sums() == [60; 3]);
 }

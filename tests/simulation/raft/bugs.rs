@@ -1,49 +1,50 @@
-//! Mistakes a program around this core could make, planted where the world drives it: each must be caught.
+//! Planted bugs: mistakes that code driving the Raft core could make. The simulator injects them, and the tests must
+//! catch each one.
 
-/// One of them.
+/// A bug that the simulator can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// The core hears that its vote is on disk before it is.
+    /// The core is told that its vote is on disk before the write has finished.
     VoteBeforeSave,
-    /// A crash loses for whom a member voted.
+    /// A member forgets its vote in a crash.
     ForgetVote,
-    /// A crash brings back the members that the group began with.
+    /// A crash restores the group's initial membership.
     ForgetMembers,
-    /// A leader counts the bytes of older terms.
+    /// A leader commits data of older terms by counting replicas.
     CommitOldTerm,
-    /// What a learner has counts for a voter.
+    /// A learner's acknowledgement is credited to a voter.
     CountLearner,
-    /// An acknowledgement of an older term counts in this one.
+    /// An acknowledgement from an older term is counted in the current term.
     CountOldAck,
-    /// Votes are given without a look at the logs.
+    /// Votes are granted without comparing the logs.
     VoteUncompared,
-    /// Votes are given without a look at the members.
+    /// Votes are granted to candidates with an outdated membership.
     VoteForOldMembers,
-    /// A leader writes as long as it believes to lead.
+    /// A leader accepts writes even after its lease has expired.
     IgnoreLease,
-    /// A change of members begins before the one before is on disk at a majority.
+    /// A membership change begins before a majority has persisted the previous one.
     ChangeUninstalled,
-    /// A follower reports what is not on its disk.
+    /// A follower acknowledges data before it is fsynced.
     ReportBeforeFlush,
-    /// A member that has lost acknowledged bytes votes as if it had not.
+    /// A member that has lost acknowledged data votes as if its log were complete.
     ForgetDoubt,
-    /// A member that has lost acknowledged bytes is whole as soon as it has a link.
+    /// A member that has lost acknowledged data counts as recovered as soon as it connects to a leader.
     TrustAtOnce,
-    /// What a member said before it lost bytes counts on.
+    /// A member's acknowledgements still count after it has lost the data.
     CountLost,
-    /// A follower does not cut its log back.
+    /// A follower does not truncate the diverged part of its log.
     SkipCut,
-    /// A follower goes on with its link after it has voted in a later term.
+    /// A follower keeps replicating from its old leader after voting in a later term.
     KeepLink,
-    /// A follower takes bytes in a term that is not on its disk.
+    /// A follower accepts data in a term that it has not yet persisted.
     FollowBeforeSave,
-    /// Silence is taken for the end of a process.
+    /// An unresponsive process is reported as having exited.
     BuryTheLiving,
 }
 
 impl Bug {
-    /// A seed that catches it. Those above 100 need a rare schedule; the test begins there, since tens of thousands of seeds take minutes
-    /// in a debug build.
+    /// Returns a seed that catches the bug. Seeds above 100 belong to bugs that need a rare schedule. The test uses
+    /// this seed directly, because searching tens of thousands of seeds takes minutes in a debug build.
     pub fn first_seed(self) -> Option<u64> {
         match self {
             Bug::VoteBeforeSave | Bug::ReportBeforeFlush => Some(0),
@@ -56,7 +57,7 @@ impl Bug {
             Bug::VoteForOldMembers => Some(379),
             Bug::ForgetVote => Some(1_343),
             Bug::ChangeUninstalled => Some(8_530),
-            // Not by chance in 20,000 seeds, but by a schedule with a name: scenarios.rs.
+            // None of 20,000 random seeds catches these bugs. Hand-written schedules in `scenarios.rs` cover them.
             Bug::CountOldAck | Bug::CountLost | Bug::FollowBeforeSave | Bug::KeepLink | Bug::TrustAtOnce => None,
         }
     }

@@ -1,12 +1,12 @@
-//! What a range of seeds has met.
+//! Coverage counters that show which situations a range of seeds has reached.
 
 use std::collections::BTreeMap;
 
-/// Counts by name. Names are listed, so that one that never occurs is noticed.
+/// Occurrence counts by situation. `NAMES` lists all situations, so that one that never occurs is noticed.
 #[derive(Clone, Debug, Default)]
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
-/// Every one must occur in an ordinary run of seeds.
+/// The situations that must all occur in a default run of the seeds.
 pub const NAMES: [&str; 35] = [
     "writes taken",
     "writes committed",
@@ -63,10 +63,10 @@ impl Coverage {
 
     pub fn assert_complete(&self) {
         let missing: Vec<&str> = NAMES.into_iter().filter(|name| !self.0.contains_key(name)).collect();
-        assert!(missing.is_empty(), "never met: {missing:?}");
+        assert!(missing.is_empty(), "these situations never occurred: {missing:?}");
     }
 
-    /// One line for each.
+    /// Formats the counts, one line per situation.
     pub fn report(&self) -> String {
         NAMES.map(|name| format!("{:>12}  {name}\n", self.0.get(name).copied().unwrap_or(0))).concat()
     }

@@ -1,17 +1,17 @@
-//! A log of records on a disk that loses what was not synced.
+//! Abstract log of records on a simulated disk that can lose data that was not fsynced.
 
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::raft::{LogEnd, Term};
 use mqcontainer::replication::epochs::Epochs;
 
-/// One record; it begins where the one before it ends.
+/// A log record, which starts at the end offset of the previous record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record {
     pub end: i64,
     pub term: i32,
-    /// No other write has it.
+    /// A value that uniquely identifies the write.
     pub tag: u64,
-    /// Of this record and all before it.
+    /// The hash of this record and all records before it.
     pub chain_hash: u64,
 }
 
@@ -19,9 +19,9 @@ pub struct Record {
 pub struct Log {
     pub records: Vec<Record>,
     pub epochs: Epochs,
-    /// What survives a loss of power.
+    /// The offset up to which the log survives a power loss.
     pub durable: i64,
-    /// Counts the cuts: a sync that began before one says nothing of what came after.
+    /// The number of truncations. An fsync that began before a truncation does not cover data written after it.
     pub truncations: u64,
 }
 
@@ -30,7 +30,7 @@ impl Log {
         self.records.last().map_or(0, |record| record.end)
     }
 
-    /// As the core wants it, by the product's epochs.
+    /// Returns the end of the log as the Raft core expects it, with the epoch taken from the production `Epochs`.
     pub fn log_end(&self) -> LogEnd {
         let end = PhysicalOffset(self.end());
         let epoch = self.epochs.number_at(PhysicalOffset(end.0 - 1)).filter(|_| end.0 > 0);
@@ -45,25 +45,26 @@ impl Log {
         record
     }
 
-    /// Records that end at or below.
+    /// Returns the number of records that end at or before `end`.
     pub fn count_below(&self, end: i64) -> usize {
         self.records.partition_point(|record| record.end <= end)
     }
 
-    /// The record that ends here.
+    /// Returns the record that ends exactly at `end`.
     pub fn record_at(&self, end: i64) -> Option<&Record> {
         self.count_below(end).checked_sub(1).map(|index| &self.records[index]).filter(|record| record.end == end)
     }
 
-    /// The end of a cut is on disk before anything else happens (the store's own tests say so).
+    /// Truncates the log. The truncation is durable at once, which the store's own tests verify for the real log.
     pub fn truncate(&mut self, to: i64) {
         self.records.truncate(self.count_below(to));
-        assert_eq!(self.end(), to, "a log is cut between records");
+        assert_eq!(self.end(), to, "a log must be truncated at a record boundary");
         self.durable = self.durable.min(to);
         self.truncations += 1;
     }
 
-    /// What a new life finds after a loss of power: `luck` of the records that were not synced. Recovery syncs what it has read.
+    /// Simulates a power loss and recovery. `pick_survivors` chooses how many of the records that were not fsynced
+    /// survive. Recovery fsyncs the records that it reads.
     pub fn lose_unsynced(&mut self, pick_survivors: impl FnOnce(usize) -> usize) {
         let durable_count = self.count_below(self.durable);
         let kept = durable_count + pick_survivors(self.records.len() - durable_count + 1);

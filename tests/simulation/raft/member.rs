@@ -1,4 +1,4 @@
-//! A machine with a disk and a clock, and the process that lives on it for a while.
+//! Simulated machine with a disk and a clock, and the process that runs on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,60 +8,62 @@ use mqcontainer::raft::{HardState, MemberId, Options, Raft, SuspectedLogLoss};
 use crate::raft::log::Log;
 use crate::raft::network::StreamId;
 
-/// Whom a member's shell has been told to obey.
+/// The role that the Raft core has assigned to the code that drives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AssignedRole {
     Lead { term: i32 },
     Follow { term: i32, leader: Option<usize> },
 }
 
-/// A follower's end of its link.
+/// The follower's side of a replication link.
 #[derive(Clone, Copy, Debug)]
 pub struct Link {
     pub stream: StreamId,
     pub term: i32,
-    /// The logs agree up to the end of its own.
+    /// Whether the follower's log is known to be a prefix of the leader's log.
     pub logs_match: bool,
 }
 
-/// A process.
+/// One incarnation of a member's process.
 #[derive(Debug)]
 pub struct Process {
     pub incarnation: u64,
     pub raft: Raft,
     pub role: AssignedRole,
     pub link: Option<Link>,
-    /// A leader's ends of links: where each goes on, as soon as its follower has said so.
+    /// The leader's side of its replication links, each with the next offset to send. The offset is `None` until the
+    /// follower has reported it.
     pub sessions: BTreeMap<StreamId, Option<i64>>,
     pub pending_save: Option<HardState>,
     pub is_syncing: bool,
-    /// It will look at its link before long.
+    /// Whether a `CheckLink` event is already scheduled.
     pub link_check_scheduled: bool,
     pub disk_failed: bool,
-    /// SIGSTOP until then.
+    /// The time until which the process is paused, as by SIGSTOP.
     pub stopped_until: i64,
     pub wake_at: Option<i64>,
-    /// Bytes below were committed by this life.
+    /// The offset up to which this incarnation has committed.
     pub committed: i64,
-    /// The newest link of each follower that has said something to this leader.
+    /// The newest link on which each follower has reported to this leader.
     pub newest_streams: BTreeMap<usize, StreamId>,
 }
 
-/// A machine.
+/// The state of a member that outlives its process.
 #[derive(Debug)]
 pub struct Machine {
-    /// What is on disk.
+    /// The hard state on disk.
     pub hard_state: HardState,
-    /// What was there when the group began.
+    /// The hard state that was on disk when the group was created.
     pub initial_hard_state: HardState,
     pub log: Log,
     pub process: Option<Process>,
-    /// Milliseconds that its clock counts in a million microseconds.
+    /// The speed of the local clock, in local milliseconds per simulated second.
     pub clock_rate: i64,
-    /// What its clock shows at the beginning.
+    /// The local time at the start of the simulation.
     pub clock_offset: i64,
     pub incarnations: u64,
-    /// What it had before it lost bytes that it had acknowledged, and the leaders that have heard from it since.
+    /// The log as it was before the member lost acknowledged data, and the leaders to which the member has reported
+    /// since.
     pub lost_log: Option<(Log, BTreeSet<usize>)>,
 }
 
@@ -70,12 +72,13 @@ impl Machine {
         Moment(self.clock_offset + now * self.clock_rate / 1_000_000)
     }
 
-    /// The first microsecond at which the local clock shows it.
+    /// Returns the first simulated microsecond at which the local clock shows `local`.
     pub fn simulation_time(&self, local: Moment) -> i64 {
         ((local.0 - self.clock_offset) * 1_000_000 + self.clock_rate - 1) / self.clock_rate
     }
 
-    /// What a leader may believe that it has: what it said before it came back, until it has said something else.
+    /// Returns the log that `leader` may assume this member has. After a data loss, that is the old log until the
+    /// member has reported to that leader again.
     pub fn log_reported_to(&self, leader: usize) -> &Log {
         let before = self
             .lost_log
@@ -84,7 +87,8 @@ impl Machine {
         before.map_or(&self.log, |(log, _)| log)
     }
 
-    /// It loses some of what it has acknowledged, and knows it when it starts.
+    /// Drops acknowledged data with `lose` and marks the loss in the hard state, so that the next process suspects it
+    /// at startup.
     pub fn lose_acknowledged(&mut self, suspected_loss: SuspectedLogLoss, lose: impl FnOnce(&mut Log)) {
         let before = self.log.clone();
         lose(&mut self.log);
@@ -97,7 +101,7 @@ impl Machine {
     }
 
     pub fn start(&mut self, me: usize, options: Options, now: i64, seed: u64) {
-        assert!(self.process.is_none(), "one life at a time");
+        assert!(self.process.is_none(), "a machine runs one process at a time");
         self.incarnations += 1;
         let (hard_state, local) = (self.hard_state.clone(), self.local_time(now));
         let raft = Raft::new(options, id(me), hard_state, PhysicalOffset(0), local, seed);

@@ -1,18 +1,22 @@
-//! Groups of one to five members of the Raft core, and spare ones, in a world that is hostile and repeats itself.
+//! Deterministic simulation of the Raft core, with groups of one to five voters plus spare members, under random
+//! faults.
 //!
 //! ```text
 //! seed -> options (members, flush, delays, losses, clocks, faults)
-//!   heap of (time, number, happening) --> member: core + abstract log + disk --> messages, links, saves, syncs --> heap
-//!                                          invariants look at every action
-//! phase one: writes, faults, changes of members, transfers        phase two: everything heals, the group must be whole
+//!   event queue, ordered by time --> member: core + abstract log + disk --> messages, links, saves, fsyncs --> queue
+//!                                    the invariants check every action
+//! phase one: writes, faults, membership changes, leadership transfers
+//! phase two: all faults end, and the group must converge
 //! ```
 //!
-//! The core is the product's own, and so are the epochs by which links find where two logs part. A log is a row of records, each with its
-//! term and a tag that no other record has. Disks lose what was not synced, messages are lost, doubled, late and out of order, ways are cut in
-//! one direction, clocks run up to 4 % wrong, processes stop for a while, die, and lose power.
+//! The Raft core is production code, and so are the epochs with which replication finds where two logs diverge. A log
+//! is a sequence of records, each with its term and a unique tag. Disks lose data that was not fsynced. Messages are
+//! lost, duplicated, delayed and reordered, and network paths fail in one direction. Clocks drift by up to 4%.
+//! Processes pause, crash and lose power.
 //!
-//! `RAFT_SEED=n cargo test --test simulation raft::seeds -- --nocapture` repeats one seed and tells its story; `RAFT_SEEDS=n` (from `RAFT_FROM`) runs so
-//! many; `RAFT_BUG=Name` plants one mistake only. docs/development/testing.md has the invariants.
+//! `RAFT_SEED=n cargo test --test simulation raft::seeds -- --nocapture` repeats one seed and prints its trace.
+//! `RAFT_SEEDS=n` runs n seeds, starting at `RAFT_FROM`. `RAFT_BUG=Name` plants only that bug.
+//! docs/development/testing.md lists the invariants.
 
 mod bugs;
 mod coverage;

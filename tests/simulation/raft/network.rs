@@ -1,4 +1,5 @@
-//! Messages that may be lost, doubled, late and out of order; streams that are in order until they break.
+//! Simulated network. Raft messages may be lost, duplicated, delayed and reordered. Replication streams deliver in
+//! order until they break.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use crate::support::rng::SeededRng;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(pub u64);
 
-/// What a link of the log carries.
+/// A message on a replication link.
 #[derive(Clone, Debug)]
 pub enum StreamMessage {
     Hello,
@@ -18,7 +19,7 @@ pub enum StreamMessage {
         epochs: Vec<Epoch>,
         end: i64,
     },
-    /// What the follower has, and what of it is safe.
+    /// The offsets up to which the follower has written and fsynced its log.
     Report {
         written: i64,
         durable: i64,
@@ -30,13 +31,13 @@ pub enum StreamMessage {
     End,
 }
 
-/// A connection from a follower to its leader, of one term.
+/// A connection from a follower to its leader, valid for one term.
 #[derive(Clone, Copy, Debug)]
 pub struct Stream {
     pub follower: usize,
     pub leader: usize,
     pub term: i32,
-    /// Of the leader's process.
+    /// The incarnation of the leader's process to which the follower connected.
     pub leader_incarnation: u64,
     last_arrival: [i64; 2],
 }
@@ -80,18 +81,18 @@ impl Network {
         self.cut.contains(&(from, to))
     }
 
-    /// All ways are free again.
+    /// Removes all network partitions.
     pub fn restore_links(&mut self) {
         self.cut.clear();
     }
 
-    /// From now on nothing is lost.
+    /// Removes all partitions and stops losing, duplicating and delaying messages.
     pub fn heal(&mut self) {
         self.restore_links();
         (self.lost_permille, self.duplicated_permille, self.late_permille, self.stall_permille) = (0, 0, 0, 0);
     }
 
-    /// Microseconds until a message arrives; a very late one comes after an election or two.
+    /// Returns a random message delay in microseconds. A very late message arrives one or two elections later.
     pub fn delay(&mut self) -> i64 {
         match self.is_late() {
             true => self.long_delay(),
@@ -107,7 +108,7 @@ impl Network {
         self.rng.between(10_000, 1_500_000)
     }
 
-    /// When the copies of a message arrive: none, one or two.
+    /// Returns one delay for each delivery of a message: none if it is lost, two if it is duplicated.
     pub fn delivery_delays(&mut self, from: usize, to: usize) -> Vec<i64> {
         if self.is_cut(from, to) || self.rng.permille(self.lost_permille) {
             return Vec::new();
@@ -129,9 +130,10 @@ impl Network {
         id
     }
 
-    /// When the next word of a stream arrives; a cut way breaks the stream.
+    /// Returns the arrival time of the next message on a stream. If the network path is cut, closes the stream and
+    /// returns `None`.
     pub fn schedule_arrival(&mut self, id: StreamId, to_leader: bool, now: i64) -> Option<i64> {
-        // A stall holds up what comes after it, as a lost packet does on TCP.
+        // A stall also delays all later messages, as a lost packet does in TCP.
         let stalls = self.rng.permille(self.stall_permille);
         let delay = if stalls { self.rng.between(10_000, 700_000) } else { self.rng.between(200, 4_000) };
         let stream = self.streams.get_mut(&id)?;

@@ -1,9 +1,15 @@
-//! The same elections and appends through our core and through the `raft` crate: who leads, in which term, and what is committed.
+//! Differential test that runs the same elections and appends through our Raft core and the `raft` crate, and compares
+//! leaders, terms and commit offsets.
 //!
-//! Members talk at once and without loss as far as they are connected. An entry there is a record of ten bytes here; an empty entry of a new leader
-//! there is the marker here. Left out is what the two decide differently on purpose: nobody stands where a leader is in reach (our voters keep
-//! still for it, that crate's do without `check_quorum`), a leader that reaches no majority is given no time (ours stops), and a minority exchanges
-//! nothing (how soon bytes go out that nobody can commit is for each to choose).
+//! Connected members exchange messages instantly and without loss. An entry in the `raft` crate corresponds to a record
+//! of ten bytes in our core, and a new leader's empty entry corresponds to our term marker. The schedules avoid the
+//! cases in which the two differ by design:
+//!
+//! - No member campaigns while a leader is reachable. Our voters ignore such a candidate, but the crate's voters do not
+//!   without `check_quorum`.
+//! - Time does not advance for a leader that cannot reach a majority, because ours would step down.
+//! - A minority exchanges no messages, because each implementation may choose when to send data that cannot be
+//!   committed.
 
 use std::collections::VecDeque;
 
@@ -17,7 +23,7 @@ use crate::raft::log::Log;
 use crate::raft::member::index;
 use crate::support::rng::SeededRng;
 
-/// What both must agree on, for one member.
+/// The state of one member on which both implementations must agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MemberStatus {
     term: i32,
@@ -27,15 +33,16 @@ struct MemberStatus {
     committed: i64,
 }
 
-/// Longer than an election time, and than a member without a log waits for all voters, which the other crate does not.
+/// A wait that exceeds both the election timeout and the time for which a member without a log waits for all voters.
+/// The `raft` crate has no wait of the second kind.
 const ELECTION_WAIT_MILLIS: i64 = 10_001;
 
-/// A random schedule.
+/// One step of a random schedule.
 #[derive(Clone, Debug)]
 enum Step {
     Campaign(usize),
     Write(usize),
-    /// These see each other; every other is alone.
+    /// Connects the listed members with each other and isolates all others.
     Connect(Vec<usize>),
     Restart(usize),
 }
@@ -71,7 +78,7 @@ impl OracleCluster {
         OracleCluster { nodes, stores }
     }
 
-    /// Until nobody has anything to say.
+    /// Delivers messages until none are left.
     fn settle(&mut self, connected: &dyn Fn(usize, usize) -> bool) {
         loop {
             let mut envelopes = Vec::new();
@@ -100,7 +107,7 @@ impl OracleCluster {
             for envelope in envelopes {
                 let [from, to] = [envelope.from, envelope.to].map(|id| usize::try_from(id).unwrap() - 1);
                 if connected(from, to) {
-                    // What it refuses is answered in its own words.
+                    // Errors are ignored, because the crate handles rejected messages within its own protocol.
                     let _refused = self.nodes[to].step(envelope);
                 }
             }
@@ -132,9 +139,9 @@ struct Member {
     raft: Raft,
     disk: HardState,
     log: Log,
-    /// Each has a time of its own: only who stands, and those it asks, grow older.
+    /// The member's own clock. An election advances only the clocks of the candidate and the members that it can reach.
     now: Moment,
-    /// Whom it follows, in which term.
+    /// The leader that the member follows, and its term.
     following: Option<(usize, Term)>,
 }
 
@@ -199,7 +206,8 @@ impl NativeCluster {
         }
     }
 
-    /// A follower makes its log its leader's, over a link of the term. Whether it was not.
+    /// Makes a follower's log equal to its leader's and reports the match in the current term. Returns whether there
+    /// was anything to do.
     fn replicate(&mut self, me: usize, connected: &dyn Fn(usize, usize) -> bool) -> bool {
         let Some((leader, term)) = self.members[me].following else { return false };
         let has_leader = self.members[leader].raft.role() == Role::Leader && self.members[leader].raft.term() == term;
@@ -217,12 +225,12 @@ impl NativeCluster {
             0 => Some(end),
             _ => own_log.epochs.consistent_point_with_elected(end, &leader_log.epochs, leader_end),
         };
-        own_log.truncate(common_end.expect("an elected leader's log agrees somewhere").0);
+        own_log.truncate(common_end.expect("the log must have a common prefix with that of an elected leader").0);
         for record in &leader_log.records[own_log.records.len()..] {
             own_log.append(record.term, record.tag, 10);
         }
         own_log.epochs = leader_log.epochs.clone();
-        assert_eq!(own_log.records, leader_log.records, "the logs agreed up to there");
+        assert_eq!(own_log.records, leader_log.records, "the logs must have matched up to the truncation point");
         let matched = |member: usize| {
             let member = MemberId(u32::try_from(member).unwrap());
             Some(Event::Matched { member, term, end: PhysicalOffset(leader_log.end()) })
@@ -250,7 +258,7 @@ fn new_incarnation(me: usize, disk: &HardState, committed: i64, now: Moment) -> 
     Raft::new(Options::default(), me, disk.clone(), PhysicalOffset(committed), now, u64::from(me.0))
 }
 
-/// Both, after the same steps.
+/// Both implementations, driven by the same steps.
 struct Pair {
     native: NativeCluster,
     oracle: OracleCluster,
@@ -268,7 +276,8 @@ impl Pair {
         let connected = |from: usize, to: usize| has_majority && partition.contains(&from) && partition.contains(&to);
         self.native.settle(&connected);
         self.oracle.settle(&connected);
-        // Two rounds: one finds out who is there, one tells what is committed since.
+        // Two heartbeat rounds are needed: the first finds the reachable members, and the second spreads the new commit
+        // offset.
         for member in partition.iter().copied().cycle().take(partition.len() * 2) {
             if has_majority && self.is_leader(member) {
                 self.oracle.nodes[member].ping();
@@ -283,8 +292,8 @@ impl Pair {
         }
     }
 
-    /// A leader that comes back to members of a later term hears of it before anything else: whether it gets rid of some bytes before would
-    /// be a matter of the order of messages, of which each has its own.
+    /// Tells a reconnected stale leader about the later term before anything else happens. Otherwise, whether it first
+    /// replicates some data would depend on the message order, which differs between the implementations.
     fn depose_stale_leaders(&mut self) {
         let terms = self.partition.iter().map(|member| (self.oracle.status(*member).term, *member));
         let Some((term, from)) = terms.max() else { return };
@@ -356,7 +365,7 @@ fn random_step(rng: &mut SeededRng, count: usize) -> Step {
     }
 }
 
-/// One schedule; how many terms had a leader, and whether something was cut back.
+/// Runs one random schedule. Returns the highest term and the number of log truncations.
 fn run(seed: u64) -> (i32, u64) {
     let mut rng = SeededRng::new(seed);
     let count = [1, 2, 3, 3, 5, 5][rng.below(6)];
@@ -388,6 +397,6 @@ fn core_agrees_with_the_raft_crate_on_every_step() {
         let (new_terms, new_truncations) = run(seed);
         (terms, truncations) = (terms + new_terms, truncations + new_truncations);
     }
-    println!("{count} schedules, {terms} terms, {truncations} logs made a leader's");
+    println!("{count} schedules, {terms} terms, {truncations} logs aligned with a leader's");
     assert!(terms > 0 && (truncations > 0 || count < 10));
 }

@@ -1,9 +1,10 @@
-//! Schedules with a name, step by step, on the core alone: what a rule is for, and what comes without it.
+//! Hand-written schedules that drive the Raft core step by step. Each shows why a rule exists and what would go wrong
+//! without it.
 
 use mqcontainer::protocol::ids::{Moment, PhysicalOffset};
 use mqcontainer::raft::{Action, Event, HardState, LogEnd, MemberId, Membership, Message, Options, Raft, Role, Term};
 
-/// One member of five, whose disk does at once what it is told and whose log is said to be somewhere.
+/// One member of a group of five. Its saves complete at once, and its log is only an end position that the test sets.
 struct TestNode {
     raft: Raft,
     now: Moment,
@@ -19,7 +20,7 @@ impl TestNode {
         TestNode { raft, now: Moment(0), log: log(epoch, end), disk, committed: 0 }
     }
 
-    /// Hands it in, saves what is to be saved, and says what was sent.
+    /// Passes an event (or a tick, for `None`) to the core, completes its saves and returns the messages that it sent.
     fn event(&mut self, event: Option<Event>) -> Vec<(MemberId, Message)> {
         let (mut sent, mut actions) = (Vec::new(), Vec::new());
         match event {
@@ -44,7 +45,8 @@ impl TestNode {
         self.event(Some(Event::Message { from: MemberId(from), message }))
     }
 
-    /// All would vote for it and two do: it leads the next term, and its marker of ten bytes is in its log.
+    /// Makes the node leader of the next term, with pre-votes from all members and votes from two. Appends its term
+    /// marker of ten bytes.
     fn win_election(&mut self) {
         self.now = self.now.max(self.raft.next_deadline());
         self.event(None);
@@ -64,7 +66,7 @@ impl TestNode {
         self.event(Some(Event::Durable { end: self.log.end }));
     }
 
-    /// Another member leads this term, and cuts the log back.
+    /// Makes the node follow `leader` in `term` and truncates its log.
     fn follow(&mut self, leader: u32, term: i32, truncated_to: LogEnd) {
         let membership = self.disk.membership.clone();
         let (term, sent, committed) = (Term(term), Moment(0), PhysicalOffset(0));
@@ -82,7 +84,8 @@ fn log(epoch: i32, end: i64) -> LogEnd {
     LogEnd { epoch: Term(epoch), end: PhysicalOffset(end) }
 }
 
-/// Raft's figure 8: a majority holds bytes of an older term, and that commits nothing; with the first record of the own term it does.
+/// Raft's figure 8: data of an older term is not committed just because a majority has it. It is committed together
+/// with the first record of the leader's own term.
 #[test]
 fn old_term_bytes_commit_only_with_the_current_term_marker() {
     let mut node = TestNode::new(2, 100);
@@ -91,18 +94,18 @@ fn old_term_bytes_commit_only_with_the_current_term_marker() {
     for member in [1, 2, 3, 4] {
         node.matched(member, 3, 100);
     }
-    assert_eq!(node.committed, 0, "all five hold 100 bytes, none of them of term 3");
+    assert_eq!(node.committed, 0, "all five have 100 bytes, but none of them are from term 3");
     node.matched(1, 3, 109);
     node.matched(2, 3, 109);
-    assert_eq!(node.committed, 0, "the marker is not whole there");
+    assert_eq!(node.committed, 0, "the followers have only part of the marker");
     node.matched(1, 3, 110);
     assert_eq!(node.committed, 0, "two of five hold the marker");
     node.matched(2, 3, 110);
     assert_eq!(node.committed, 110);
 }
 
-/// Two terms of one leader without a write between: the second has a marker of its own, so no epoch is without a byte, and what the
-/// first wrote is committed by the second.
+/// A member leads two terms with no write in between. The second term gets its own marker, so no epoch is empty, and
+/// committing it also commits the marker of the first term.
 #[test]
 fn two_elections_without_a_write() {
     let mut node = TestNode::new(0, 0);
@@ -110,7 +113,11 @@ fn two_elections_without_a_write() {
     let first = node.raft.term();
     node.now = node.now.plus(5_000);
     node.event(None);
-    assert_eq!((node.raft.role(), node.raft.term()), (Role::Follower, first), "nobody has answered");
+    assert_eq!(
+        (node.raft.role(), node.raft.term()),
+        (Role::Follower, first),
+        "the leader must step down when no member responds"
+    );
     node.win_election();
     assert_eq!((node.raft.term(), node.log), (first.next(), log(first.0 + 1, 20)));
     node.matched(1, first.0, 20);
@@ -121,11 +128,11 @@ fn two_elections_without_a_write() {
     assert_eq!(node.committed, 20);
 }
 
-/// openraft #1823: a follower has acknowledged 200 bytes to the leader of term 3, was cut back by that of term 4, and the word of term 3
-/// arrives when its leader leads again, in term 5.
+/// openraft #1823: a follower acknowledges 200 bytes to the leader of term 3, and the leader of term 4 truncates them.
+/// The acknowledgement arrives only when the first leader leads again, in term 5.
 #[test]
 fn ack_from_before_a_truncation_is_ignored() {
-    // (term of the late word, what is committed after it)
+    // Each case has the term of the late acknowledgement and the expected commit offset after it.
     for (late_term, committed) in [(3, 0), (5, 110)] {
         let mut node = TestNode::new(2, 100);
         node.win_election();
@@ -139,12 +146,13 @@ fn ack_from_before_a_truncation_is_ignored() {
         node.matched(1, late_term, 200);
         assert_eq!(
             node.committed, committed,
-            "the word of term {late_term}: with the term of its link it is worth nothing, under a wrong one a byte is lost"
+            "acknowledgement of term {late_term}: it must be ignored under its link's term, while a wrong term \
+             would lose data"
         );
     }
 }
 
-/// A vote is worth its place on the disk: who crashes before it is there votes again in that term, who crashes after it does not.
+/// A member that crashes before its vote is persisted may vote again in that term. One that crashes afterwards may not.
 #[test]
 fn only_a_persisted_vote_survives_a_crash() {
     let request_vote = |candidate: u32, node: &mut TestNode| {
@@ -159,7 +167,8 @@ fn only_a_persisted_vote_survives_a_crash() {
         let before = HardState { term: Term(2), ..node.disk.clone() };
         assert_eq!(request_vote(1, &mut node), [(MemberId(1), vote_response(true))]);
         let disk = if is_persisted { node.disk.clone() } else { before };
-        // A new life; it is bound for an election time, since it does not know what it promised.
+        // After a restart, the node grants no vote for one election timeout, because it does not know which leases it
+        // has promised to honor.
         node.raft = Raft::new(Options::default(), MemberId(0), disk.clone(), PhysicalOffset(0), node.now, 2);
         node.disk = disk;
         assert_eq!(request_vote(2, &mut node), []);
@@ -168,7 +177,7 @@ fn only_a_persisted_vote_survives_a_crash() {
     }
 }
 
-/// Until the disk has answered nothing is said; if it fails, nothing is said either, and it is tried again.
+/// The vote is not sent until the save has succeeded. A failed save is retried.
 #[test]
 fn vote_is_sent_only_after_it_is_persisted() {
     let mut node = TestNode::new(2, 100);
@@ -197,8 +206,8 @@ fn vote_is_sent_only_after_it_is_persisted() {
     assert_eq!(turn(&mut node, Some(Event::Saved { hard_state })), [Action::Send { to: MemberId(1), message }]);
 }
 
-/// A follower that took bytes in a term its disk does not know, and crashed, would come back in the term before, follow that leader again and
-/// give back what it had acknowledged.
+/// If a follower accepted data in a term that it had not persisted and then crashed, it would restart in the previous
+/// term, follow the old leader again and truncate data that it had acknowledged.
 #[test]
 fn follower_replicates_only_after_persisting_the_term() {
     let mut node = TestNode::new(2, 100);
@@ -217,8 +226,8 @@ fn follower_replicates_only_after_persisting_the_term() {
     assert!(matches!(&actions[1..], [Action::Send { message: Message::HeartbeatAnswer { .. }, .. }]), "{actions:?}");
 }
 
-/// Whoever has voted acknowledges nothing to the leader of an older term any more: that one would commit bytes that the next leader need not
-/// have. So the link ends before the vote is said.
+/// After voting, a member must not acknowledge data to the leader of an older term, which could then commit data that
+/// the next leader lacks. The member therefore closes its link before it sends the vote.
 #[test]
 fn voter_stops_following_before_it_grants_a_vote() {
     let mut node = TestNode::new(2, 100);
@@ -239,7 +248,8 @@ fn voter_stops_following_before_it_grants_a_vote() {
     assert_eq!(actions, [Action::Send { to: MemberId(2), message }]);
 }
 
-/// A member that has lost bytes makes its link anew. What it had said before would commit what it has no more.
+/// A member that has lost data opens a new link. The leader must then discard the member's earlier acknowledgements, or
+/// it would commit data that the member no longer has.
 #[test]
 fn ack_from_before_a_log_loss_is_discarded() {
     let mut node = TestNode::new(2, 100);

@@ -1,24 +1,27 @@
-//! Ranges of seeds, seeds that once failed, and planted bugs.
+//! Tests that run ranges of seeds, regression seeds and planted bugs.
 
 use crate::raft::bugs::Bug;
 use crate::raft::coverage::Coverage;
 use crate::raft::world;
 
-/// Seeds of an ordinary run.
+/// The default number of seeds.
 const SEEDS: u64 = 400;
 
-/// Seeds among which one that catches a planted bug is looked for.
+/// The number of seeds searched for one that catches a planted bug.
 const BUG_SEEDS: u64 = 20_000;
 
-/// Seeds that once failed, each for a mistake that is mended: 511, votes that reached a candidate which had been stopped; 1,202, a late report that took
-/// back what was matched; 96,350, a pre-vote won among members of whom it was none any more.
+/// Seeds that exposed bugs that have since been fixed:
+///
+/// - 511: votes reached a candidate that had been paused.
+/// - 1,202: a late report lowered a follower's matched offset.
+/// - 96,350: a candidate won a pre-vote in a membership to which it no longer belonged.
 const REGRESSION_SEEDS: [u64; 3] = [511, 1_202, 96_350];
 
 fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// One seed; a panic is a violation too.
+/// Runs one seed. A panic also counts as a violation.
 fn check(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
     let verbose = env_number("RAFT_SEED").is_some() && bug.is_none();
     let outcome = std::panic::catch_unwind(|| world::run(seed, bug, verbose));
@@ -44,7 +47,8 @@ fn seeds() {
             Ok(coverage) => total_coverage.merge(&coverage),
             Err(violation) => {
                 panic!(
-                    "seed {seed}: {violation}; repeat it with RAFT_SEED={seed} cargo test --test simulation raft::seeds::seeds"
+                    "seed {seed}: {violation}; repeat it with RAFT_SEED={seed} cargo test --test simulation \
+                     raft::seeds::seeds"
                 )
             }
         }
@@ -63,7 +67,7 @@ fn regression_seeds() {
     }
 }
 
-/// With `RAFT_BUG=Name` the first seed of `RAFT_SEEDS` that catches it is looked for.
+/// With `RAFT_BUG=Name`, searches `RAFT_SEEDS` seeds for the first that catches that bug.
 #[test]
 fn planted_bugs_are_caught() {
     let wanted = std::env::var("RAFT_BUG").ok();
@@ -77,8 +81,10 @@ fn planted_bugs_are_caught() {
         let caught = seeds.clone().find_map(|seed| check(seed, Some(bug)).err().map(|found| (seed, found)));
         match caught {
             Some((seed, violation)) => println!("{bug:?}: seed {seed}: {violation}"),
-            None => missed
-                .push(format!("{bug:?} is not caught by seeds {seeds:?}; RAFT_BUG={bug:?} looks for one that does")),
+            None => missed.push(format!(
+                "{bug:?} is not caught by seeds {seeds:?}; run with RAFT_BUG={bug:?} to search for a seed that \
+                     catches it"
+            )),
         }
     }
     assert!(missed.is_empty(), "{missed:#?}");

@@ -1,4 +1,4 @@
-//! One store leads, another follows; both crash, and they change places.
+//! Randomized replication between a leader store and a follower store, with crashes of both and role swaps.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::store::replication::bytes_at;
 use crate::store::seeds;
 use crate::store::world::{StoredMessage, World, random_batches};
 
-/// Seeds of an ordinary run.
+/// The default number of seeds.
 const SEEDS: u64 = 100;
 
 #[test]
@@ -22,14 +22,14 @@ fn copy_seeds() {
 struct Pair {
     leader: World,
     follower: World,
-    /// All records of the leader's log in their order, also those of topics that were deleted.
+    /// All records of the leader's log in order, including those of deleted topics.
     history: Vec<StoredMessage>,
-    /// Records that were cut off.
+    /// Records that were removed by truncation.
     truncated: Vec<StoredMessage>,
-    /// A connection stands, and goes on here.
+    /// The next offset to replicate, or `None` if the follower is not connected.
     stream_offset: Option<PhysicalOffset>,
-    /// Queues may begin anew: their topic is deleted, or the follower has only the newest file. Then nothing is cut off, because
-    /// a queue does not come back that a record behind the cut has replaced.
+    /// Whether a queue's offsets may restart, because its topic is deleted or the follower has only the newest log
+    /// file. Such runs never truncate, because truncating a record does not restore the queue that it replaced.
     queues_may_restart: bool,
     deletes_topics: bool,
 }
@@ -51,7 +51,7 @@ fn simulate(seed: u64) {
         queues_may_restart: deletes_topics || follower_joins_late,
         deletes_topics,
     };
-    // No two messages have the same key.
+    // Keeps message keys unique across the two stores.
     pair.follower.message_counter = 1_000_000;
     pair.follower.store().follow_master();
     if follower_joins_late {
@@ -71,7 +71,8 @@ fn simulate(seed: u64) {
     pair.converge();
 }
 
-/// What queues hold of these records: a number that comes again begins its queue anew.
+/// Returns the records between `first` and `end` that the queues still hold. A repeated queue offset restarts its queue
+/// from that offset.
 fn readable_records(history: &[StoredMessage], first: i64, end: i64) -> Vec<StoredMessage> {
     let mut queues: BTreeMap<(&str, i32), Vec<&StoredMessage>> = BTreeMap::new();
     for record in history.iter().filter(|record| record.physical_offset >= first && record.end <= end) {
@@ -119,7 +120,7 @@ impl Pair {
         self.history.extend_from_slice(&self.leader.model[before..]);
     }
 
-    /// The topic begins anew, in all of its queues.
+    /// Deletes a random topic and recreates it with one message in each queue.
     fn delete_topic(&mut self, rng: &mut SimRng) {
         let topic = ["alpha", "%RETRY%beta", "gamma-topic"][usize::try_from(rng.below(3)).unwrap()];
         self.leader.store().delete_topic(topic);
@@ -130,7 +131,7 @@ impl Pair {
         }
     }
 
-    /// One frame.
+    /// Replicates one frame of random size to the follower.
     fn replicate_frame(&mut self, rng: &mut SimRng) {
         let written = self.follower.store().written();
         let start = if written == PhysicalOffset(0) { self.leader.view().log_start_for_empty_slave() } else { written };
@@ -154,7 +155,7 @@ impl Pair {
         stop_or_crash(&mut self.leader, power_loss, rng);
         self.leader.open();
         let end = self.leader.store().written();
-        assert!(end.0 >= self.leader.flushed, "what was flushed survives");
+        assert!(end.0 >= self.leader.flushed, "flushed data must survive");
         self.lead_from(end);
         self.stream_offset = None;
         if self.follower.store().written() > end {
@@ -163,7 +164,7 @@ impl Pair {
         self.check_leader();
     }
 
-    /// The leader's log ends here; what it had behind that is gone.
+    /// Updates the model after the leader's log has come to end at `end`. Later records count as truncated.
     fn lead_from(&mut self, end: PhysicalOffset) {
         let kept = self.history.iter().take_while(|record| record.end <= end.0).count();
         self.truncated.extend(self.history.drain(kept..));
@@ -183,12 +184,12 @@ impl Pair {
         self.follower.store().follow_master();
         self.stream_offset = None;
         let end = self.follower.store().written().0;
-        assert!(end >= self.follower.flushed, "flushed up to {}, but the copy ends at {end}", self.follower.flushed);
+        assert!(end >= self.follower.flushed, "flushed up to {}, but the replica ends at {end}", self.follower.flushed);
         self.follower.flushed = self.follower.store().flushed().0;
         self.check_follower();
     }
 
-    /// The follower becomes the leader, maybe before it has everything, and the leader follows it.
+    /// Promotes the follower, possibly before it has caught up, and makes the old leader follow it.
     fn swap_roles(&mut self, rng: &mut SimRng) {
         if self.follower.store().written().0 == 0 {
             return;
@@ -203,7 +204,7 @@ impl Pair {
         let mut is_waiting = !self.follower.store().lead();
         while is_waiting {
             self.follower.collect_jobs();
-            assert!(!self.follower.pending_jobs.is_empty(), "something leads to the lead");
+            assert!(!self.follower.pending_jobs.is_empty(), "a pending promotion must have a job to run");
             let jobs = self.follower.pending_jobs.len() as u64;
             self.follower.run_job(usize::try_from(rng.below(jobs)).unwrap());
             is_waiting = !self.follower.store().is_leading();
@@ -211,7 +212,8 @@ impl Pair {
         std::mem::swap(&mut self.leader, &mut self.follower);
         let end = self.leader.store().written();
         self.lead_from(end);
-        // Records that the other one must not keep.
+        // The new leader writes records where the old leader may have different ones, which the old leader must
+        // discard.
         (0..rng.below(4)).for_each(|_| self.append(rng));
         self.follower.store().follow_master();
         if self.follower.store().written() > end {
@@ -229,7 +231,7 @@ impl Pair {
         assert_eq!(self.follower.store().written(), to);
     }
 
-    /// Cuts the copy at any byte, maybe with a crash before it is done.
+    /// Truncates the follower's log at a random byte, and may crash the follower before the truncation finishes.
     fn truncate_at_random(&mut self, rng: &mut SimRng) {
         let (first, written) = self.follower.view().log_range();
         if self.queues_may_restart || first == written {
@@ -268,7 +270,8 @@ impl Pair {
         }
     }
 
-    /// The follower has the leader's bytes below its end, and their queues and keys.
+    /// Checks that the follower's log matches the leader's up to the follower's end, and that its queues and key index
+    /// match that log.
     fn check_follower(&mut self) {
         self.follower.run_until_idle();
         let (first, end) = self.follower.view().log_range();
@@ -277,7 +280,7 @@ impl Pair {
             let replica_bytes = bytes_at(&self.follower, at, usize::try_from(end - at).unwrap()).unwrap();
             assert!(
                 bytes_at(&self.leader, at, replica_bytes.len()).unwrap() == replica_bytes,
-                "the copy differs behind {at}"
+                "the replica differs from the leader after offset {at}"
             );
             at = at + replica_bytes.len() as i64;
         }
@@ -312,7 +315,7 @@ fn stop_or_crash(world: &mut World, power_loss: bool, rng: &mut SimRng) {
     }
 }
 
-/// The store has its model, and nothing of what is gone.
+/// Checks that the store matches its model and that no truncated record can be found by its key.
 fn check(world: &World, truncated: &[StoredMessage]) {
     world.check();
     world.check_keys();
@@ -325,6 +328,6 @@ fn check(world: &World, truncated: &[StoredMessage]) {
             begin: Millis(0),
             end: Millis(i64::MAX),
         };
-        assert!(world.view().query_key(&key).unwrap().records.is_empty(), "{} came back", record.key);
+        assert!(world.view().query_key(&key).unwrap().records.is_empty(), "truncated record {} reappeared", record.key);
     }
 }

@@ -1,4 +1,4 @@
-//! Disks that turn bits and lose files: one message is lost, never those behind it.
+//! Tests of flipped bits and lost files. Corruption may cost the affected message, but never the messages after it.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use crate::disk::{Crash, SimRng};
 use crate::store::seeds::run;
 use crate::store::world::{LOG_FILE_BYTES, World, path, random_batches};
 
-/// A store with some files of log, durable, and what it is closed by.
+/// Builds a store with several durable commit log files, then stops or crashes it at random.
 fn filled_world(seed: u64, rng: &mut SimRng) -> World {
     let flush = if rng.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async };
     let mut world = World::new(seed, flush);
@@ -32,7 +32,7 @@ fn filled_world(seed: u64, rng: &mut SimRng) -> World {
     world
 }
 
-/// Deletes what is derived from the log: all of it, or some.
+/// Deletes a random selection of the files that are derived from the commit log: queues, index and checkpoint.
 fn delete_some_derived_files(world: &World, rng: &mut SimRng) {
     let selection = rng.below(6);
     for file in world.disk.paths() {
@@ -52,7 +52,8 @@ fn delete_some_derived_files(world: &World, rng: &mut SimRng) {
     }
 }
 
-/// Whether nothing vouches for what stands there: the place of a message in a queue may be lost with it, when it was the last one.
+/// Returns whether the byte at `at` is in a record field that nothing verifies. Corruption there may also lose the
+/// message's queue offset, if it is the last message of its queue.
 fn is_unprotected(world: &World, at: i64) -> bool {
     let Some(hit) = world.model.iter().find(|message| (message.physical_offset..message.end).contains(&at)) else {
         return false;
@@ -61,7 +62,8 @@ fn is_unprotected(world: &World, at: i64) -> bool {
     matches!(offset_in_record, 12..16 | 20..28 | 36..40) || offset_in_record >= body_end
 }
 
-/// The messages that consumers do not get; they go on from where each answer says.
+/// Returns the model indexes of the messages that consumers cannot read. Unless `may_stall` is set, also checks that
+/// every read advances the consumer.
 fn missing_messages(world: &World, may_stall: bool) -> Vec<usize> {
     let view = world.view();
     let mut missing_messages = Vec::new();
@@ -84,7 +86,7 @@ fn missing_messages(world: &World, may_stall: bool) -> Vec<usize> {
         let (topic, queue, offset) = (&message.topic, message.queue, message.queue_offset);
         assert!(
             read.next.0 > offset || may_stall,
-            "a consumer waits for ever at {topic} {queue} {offset}: {:?}",
+            "a consumer is stuck forever at {topic} {queue} {offset}: {:?}",
             read.status
         );
     }
@@ -110,9 +112,9 @@ fn a_turned_bit_costs_one_message() {
             "bit {bit} of byte {at} of {end}: lost {missing_messages:?} of {}",
             world.model.len()
         );
-        assert_eq!(world.store().written().0, end, "bit {bit} of byte {at}: the log ends where it did");
+        assert_eq!(world.store().written().0, end, "bit {bit} of byte {at}: the end of the log must not change");
         if !is_unprotected {
-            // What comes later has a number of its own; the world looks at it.
+            // A new message must get an unused queue offset, which `append_one` checks against the model.
             let last = world.model.last().unwrap().clone();
             world.append_one(&last.topic, last.queue, 50).unwrap();
         }
@@ -140,7 +142,7 @@ fn corrupt_message_keeps_its_queue_offset() {
     assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 3);
     world.crash(Crash::Process);
     world.open();
-    assert_eq!(world.store().first_lost(), None, "it was mended");
+    assert_eq!(world.store().first_lost(), None, "the previous recovery repaired the log");
     assert_eq!(missing_messages(&world, false), [2]);
     assert_eq!(world.append_one("t", 0, 100).unwrap().queue_offset.0, 3);
 }
@@ -172,7 +174,7 @@ fn message_corrupted_while_stopped_is_not_delivered() {
     let second = world.model[1].physical_offset;
     world.disk.flip_bit(&log_file(0), usize::try_from(second).unwrap() + 100, 0);
     world.open();
-    assert_eq!(world.store().first_lost(), None, "recovery does not read it again");
+    assert_eq!(world.store().first_lost(), None, "recovery must not read the record again");
     let request = ReadRequest {
         topic: "t",
         queue: QueueId(0),
@@ -194,7 +196,8 @@ fn record_with_corrupt_topic_is_reported_as_lost() {
     }
     world.run_until_idle();
     world.stop();
-    // Of the first message, which its queue does not miss: "o" becomes "/".
+    // Changes the topic of the first message from "o" to "/". Its queue shows no gap, because it simply starts at the
+    // second message.
     world.disk.flip_bit(&log_file(0), 88 + world.model[0].body.len() + 1, 6);
     delete_all_derived_files(&world);
     for found in [Some(PhysicalOffset(0)), None] {

@@ -1,4 +1,5 @@
-//! A copy whose log begins late numbers the messages of quiet queues as the log does that it copies.
+//! Tests of reported queue end offsets. A replica whose log starts later than offset 0 must continue idle queues at the
+//! same queue offsets as its master.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::Disk;
@@ -9,7 +10,7 @@ use crate::store::replication::{catch_up, check_replica, follower};
 use crate::store::retention::{expire_all, fill_log_files};
 use crate::store::world::{World, path};
 
-/// A master that has forty messages of a quiet queue behind it, and later ones of another queue.
+/// Builds a master whose 40 messages in an idle queue have all expired, and which has newer messages in another queue.
 fn master() -> World {
     let mut master = World::new(40, FlushDiskType::Async);
     (0..40).for_each(|_| drop(master.append_one("quiet", 1, 10).unwrap()));
@@ -24,19 +25,23 @@ fn master() -> World {
     master
 }
 
-/// An empty copy that has been told where the queues of its master end.
+/// Builds an empty replica that has received the end offsets of the master's queues.
 fn replica_with_end_offsets(master: &World, seed: u64) -> World {
     let mut replica = follower(seed, FlushDiskType::Sync);
     replica.now = master.now;
     let ends = master.view().queue_ends();
     replica.store().set_reported_ends(&ends);
-    assert_eq!(replica.store().reported_ends_position(), None, "not before it is on disk");
+    assert_eq!(
+        replica.store().reported_ends_position(),
+        None,
+        "the position must not be reported before it is on disk"
+    );
     replica.run_until_idle();
     assert_eq!(replica.store().reported_ends_position(), Some(PhysicalOffset(ends.position)));
     replica
 }
 
-/// Opens a copy that has crashed, as the master of what it has.
+/// Reopens a crashed replica as a master, with a model of the messages that survived.
 fn promote(master: &World, replica: &mut World) {
     replica.open();
     let end = replica.store().written().0;
@@ -44,7 +49,8 @@ fn promote(master: &World, replica: &mut World) {
     replica.flushed = replica.store().flushed().0;
 }
 
-/// No queue counts back. One whose newest messages went with the power may go on further than its log.
+/// Checks that no queue would reuse an offset. If a power loss took a queue's newest messages, the queue may end beyond
+/// its last message in the log.
 fn check_ends(replica: &World) {
     for message in &replica.model {
         let end = replica.view().queue_range(&message.topic, QueueId(message.queue)).max.0;
@@ -69,7 +75,7 @@ fn idle_queues_keep_their_offsets_across_replica_crashes() {
             replica.crash(crash);
             promote(&master, &mut replica);
             if replica.store().written().0 == 0 {
-                // Nothing of its log has survived: it is told again before that begins.
+                // The whole log was lost. The replica will receive the end offsets again before replication restarts.
                 assert!(crash == Crash::Power && replica.view().queue_ends().ends.is_empty());
                 continue;
             }
@@ -90,7 +96,7 @@ fn idle_queues_keep_their_offsets_across_replica_crashes() {
 #[test]
 fn log_takes_precedence_over_reported_end_offsets() {
     let mut master = master();
-    // The only one of its queue, so that nothing behind it confirms its number.
+    // This is the only message of its queue in the log, so no later message confirms its queue offset.
     master.append_one("quiet", 1, 10).unwrap();
     master.append_one("t", 0, 10).unwrap();
     master.run_until_idle();
@@ -98,7 +104,7 @@ fn log_takes_precedence_over_reported_end_offsets() {
         let mut replica = replica_with_end_offsets(&master, 41);
         assert_eq!(replica.view().queue_ends().ends["quiet"][&1], 41);
         catch_up(&master, &mut replica, 1_000);
-        // The log is synced, and no queue.
+        // Fsync the commit log but none of the queues.
         while replica.store().flushed() < replica.store().written() {
             replica.collect_jobs();
             replica.run_job(0);
@@ -149,11 +155,15 @@ fn replica_discards_end_offsets_when_it_switches_logs() {
     replica.store().clear_reported_ends();
     assert_eq!(replica.store().reported_ends_position(), None);
     replica.run_until_idle();
-    assert_eq!(replica.store().reported_ends_position(), Some(PhysicalOffset(0)), "no log may begin late with these");
+    assert_eq!(
+        replica.store().reported_ends_position(),
+        Some(PhysicalOffset(0)),
+        "cleared end offsets must be valid only for a log that starts at 0"
+    );
     assert!(!replica.view().queue_ends().ends.contains_key("quiet"));
 }
 
-/// What people do to have the queues made anew.
+/// Deletes the consume queues, as operators do to have them rebuilt.
 fn delete_queues(world: &World) {
     world.disk.remove_dir(&path("consumequeue")).unwrap();
 }
@@ -195,5 +205,8 @@ fn missing_end_offsets_are_saved_at_startup() {
     world.open();
     assert_eq!(world.view().queue_range("quiet", QueueId(1)).max.0, 40);
     let disk = world.disk.clone();
-    assert!(world.store().needs_queue_ends(&disk), "as a slave it would still ask for those that it has never seen");
+    assert!(
+        world.store().needs_queue_ends(&disk),
+        "as a slave, the store must still request the end offsets of queues that it has never seen"
+    );
 }

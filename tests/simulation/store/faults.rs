@@ -1,4 +1,4 @@
-//! Disks that fail, are full, or lie.
+//! Tests of the store on disks that fail, fill up or wrongly report success.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::Disk;
@@ -28,12 +28,16 @@ fn failed_fsync_poisons_the_store_and_is_not_retried() {
     }
     assert!(world.events.iter().any(|event| matches!(event, Event::Failed(Error::Io { action: "sync", .. }))));
     assert!(is_poisoned(&world.append_one("t", 0, 100)));
-    assert_eq!(world.flushed, flushed, "nothing was promised");
+    assert_eq!(world.flushed, flushed, "the flushed offset must not advance");
     let syncs = world.disk.syncs();
     world.now += 3 * HOUR;
     world.run_until_idle();
-    assert_eq!(world.disk.syncs(), syncs, "no sync is tried again");
-    assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 1, "what was flushed stays readable, the rest unseen");
+    assert_eq!(world.disk.syncs(), syncs, "a failed fsync must not be retried");
+    assert_eq!(
+        world.view().queue_range("t", QueueId(0)).max.0,
+        1,
+        "flushed messages must stay readable, and the others invisible"
+    );
     world.crash(Crash::Power);
     world.open();
     world.trim_model_to_log();
@@ -43,7 +47,7 @@ fn failed_fsync_poisons_the_store_and_is_not_retried() {
     world.check();
 }
 
-/// The writer has not waited for the job that was to make its file.
+/// The writer creates the next log file itself, without waiting for the job that was to create it.
 #[test]
 fn late_create_job_does_not_hide_a_failed_fsync() {
     let mut world = World::new(1, FlushDiskType::Sync);
@@ -52,7 +56,7 @@ fn late_create_job_does_not_hide_a_failed_fsync() {
     world.append_one("t", 0, 3_000).unwrap();
     world.collect_jobs();
     let late_jobs: Vec<_> = world.pending_jobs.extract_if(.., |job| job.device().is_none()).collect();
-    assert!(!late_jobs.is_empty(), "the next file is wanted");
+    assert!(!late_jobs.is_empty(), "a job must be pending to create the next file");
     world.run_job(0);
     let in_next_file = world.append_one("t", 0, 3_000).unwrap();
     assert!(in_next_file.end.0.unsigned_abs() > LOG_FILE_BYTES);
@@ -62,11 +66,14 @@ fn late_create_job_does_not_hide_a_failed_fsync() {
         world.run_job(0);
         world.collect_jobs();
     }
-    assert!(world.flushed < in_next_file.end.0, "promised although the only sync of its pages has failed");
+    assert!(
+        world.flushed < in_next_file.end.0,
+        "the message counts as flushed although the only fsync of its pages failed"
+    );
 }
 
-/// The kernel takes the pages of a failed sync for clean. The store that is opened again on the same machine finds the message in
-/// the page cache and makes it readable; then it must also reach the disk.
+/// The kernel marks the pages of a failed fsync as clean. A store reopened on the same machine finds the message in the
+/// page cache and makes it readable, so recovery must also write it to disk.
 #[test]
 fn pages_of_a_failed_fsync_are_rewritten_at_recovery() {
     for seed in 0..20 {
@@ -79,10 +86,14 @@ fn pages_of_a_failed_fsync_are_rewritten_at_recovery() {
         }
         world.crash(Crash::Process);
         world.open();
-        assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 1, "the page cache still has it");
+        assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 1, "the message must still be in the page cache");
         world.crash(Crash::Power);
         world.open();
-        assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 1, "seed {seed}: read once, then lost");
+        assert_eq!(
+            world.view().queue_range("t", QueueId(0)).max.0,
+            1,
+            "seed {seed}: a message that was readable has been lost"
+        );
         world.check();
     }
 }
@@ -114,7 +125,7 @@ fn full_disk_rejects_appends_without_side_effects_and_recovers() {
             assert!(matches!(result, Err(AppendError::DiskFull(_))), "{result:?}");
         }
         assert_eq!(world.store().written(), written);
-        // A crash right now must not bring the refused messages to life, nor one after shorter messages were written there.
+        // The rejected messages must not reappear after a crash, even if shorter messages have partly overwritten them.
         world.disk.limit_space(None);
         world.append_one("t", 0, 50).unwrap();
         world.run_until_idle();
@@ -131,12 +142,12 @@ fn full_disk_rejects_appends_without_side_effects_and_recovers() {
 fn rejected_messages_do_not_reappear_after_recovery() {
     let mut world = World::new(8, FlushDiskType::Async);
     world.append_one("t", 0, 500).unwrap();
-    // Room for one record and a half of three that are written at once.
+    // Leaves space for one and a half of the three records that are written together.
     world.disk.limit_space(Some(1024));
     let batch = (0..3).map(|_| vec![world.unique_message("t", 0, 500)]).collect();
     assert!(world.append(batch).iter().all(|result| matches!(result, Err(AppendError::DiskFull(_)))));
     world.disk.limit_space(None);
-    // As long as the first refused one: where it ends, the second one began.
+    // This record is as long as the first rejected one, so it ends where the second rejected one began.
     world.append_one("t", 0, 500).unwrap();
     world.crash(Crash::Process);
     world.open();
@@ -151,11 +162,11 @@ fn queues_that_cannot_be_written_wait_in_memory() {
     let mut world = World::new(4, FlushDiskType::Async);
     world.now += 10_000;
     world.run_until_idle();
-    // So many that they are worth a write of their own.
+    // Append enough messages that their queue entries are written without waiting for the thorough flush interval.
     for _ in 0..64 {
         world.append_one("t", 0, 10).unwrap();
     }
-    // Only the units are due now, not the look at the disk's space, which would find nothing wrong.
+    // Advance the time so that the queue write is due but the disk usage check, which would find nothing wrong, is not.
     world.disk.limit_space(Some(0));
     world.now += 2_000;
     world.dispatch();
@@ -180,7 +191,7 @@ fn queues_that_cannot_be_written_wait_in_memory() {
     world.check_keys();
 }
 
-/// Messages in so many queues that their files are synced together.
+/// Builds a store with messages in so many queues that it flushes them with one sync of the whole file system.
 fn many_queues(seed: u64) -> World {
     let mut world = World::new(seed, FlushDiskType::Async);
     for queue in 0..100 {
@@ -198,7 +209,7 @@ fn many_queues_become_durable_with_one_fsync() {
     assert_eq!(world.disk.volume_syncs(), 1);
     let durable_files: Vec<_> =
         (0..100).map(|queue| world.disk.durable_content(&path(&format!("consumequeue/t/{queue}/{:020}", 0)))).collect();
-    assert!(durable_files.iter().all(Option::is_some), "a file of each queue survives");
+    assert!(durable_files.iter().all(Option::is_some), "every queue must have a durable file");
     world.crash(Crash::Power);
     world.open();
     world.trim_model_to_log();
@@ -212,12 +223,12 @@ fn failed_fsync_of_many_queues_poisons_the_store() {
     world.now += 60_000;
     world.dispatch();
     world.collect_jobs();
-    // The log's own sync is done before the queues may be settled.
+    // The commit log must be fsynced before the queues can be flushed.
     while world.disk.volume_syncs() == 0 && world.store().poisoned().is_none() {
         if world.pending_jobs.is_empty() {
             world.collect_jobs();
         }
-        assert!(!world.pending_jobs.is_empty(), "the queues are never settled");
+        assert!(!world.pending_jobs.is_empty(), "the queues are never flushed");
         world.disk.fail_volume_syncs(1);
         world.run_job(0);
     }
@@ -246,7 +257,7 @@ fn expired_log_files_are_deleted_with_their_queue_and_index_entries() {
         world.append_one("t", index % 2, 1000).unwrap();
         world.run_until_idle();
     }
-    // One queue gets no more messages, and must keep its number.
+    // Queue 1 gets no more messages and must keep its max offset.
     world.now += 100 * HOUR;
     world.disk.set_now(world.now);
     for _ in 0..10 {
@@ -270,7 +281,7 @@ fn expired_log_files_are_deleted_with_their_queue_and_index_entries() {
     world.check_keys();
     assert_eq!(world.view().queue_range("t", QueueId(1)).max.0, 30);
     let gone = path("consumequeue/t/0/00000000000000000000");
-    assert_eq!(world.disk.content(&gone), None, "queue files that only point below go too");
+    assert_eq!(world.disk.content(&gone), None, "queue files that point only to deleted log files must be deleted too");
     for crash in [Crash::Process, Crash::Power] {
         world.crash(crash);
         world.open();
@@ -298,7 +309,11 @@ fn manual_deletion_of_expired_files_ignores_delete_when() {
         world.now += 10_000;
         world.run_until_idle();
     }
-    assert_eq!(world.view().usage().log_start.0, 0, "no hour of deleteWhen, enough space");
+    assert_eq!(
+        world.view().usage().log_start.0,
+        0,
+        "nothing may be deleted outside deleteWhen while there is enough space"
+    );
     world.store().delete_expired();
     world.run_until_idle();
     assert!(world.view().usage().log_start.0 > 0);
@@ -315,7 +330,7 @@ fn manual_cleanup_deletes_obsolete_queue_files() {
     world.now += 30_000;
     world.run_until_idle();
     world.stop();
-    // Retention was ended between the log and the queues.
+    // Simulates a stop after retention deleted commit log files but before it deleted their queue files.
     for index in 0..4 {
         let file = format!("commitlog/{:020}", index * LOG_FILE_BYTES);
         world.disk.remove(&path(&file)).unwrap();
@@ -328,12 +343,12 @@ fn manual_cleanup_deletes_obsolete_queue_files() {
     };
     let before = files(&world);
     world.run_until_idle();
-    assert_eq!(files(&world), before, "nobody looks at them unasked");
+    assert_eq!(files(&world), before, "obsolete queue files must stay until a cleanup is requested");
     world.store().clean_queues();
     world.run_until_idle();
     let first = world.view().queue_range("t", QueueId(0)).min.0;
     let gone = usize::try_from(first).unwrap() / 16;
-    assert!(gone > 0 && before - files(&world) == gone, "{before} files, {first} messages gone");
+    assert!(gone > 0 && before - files(&world) == gone, "{before} files, {first} messages deleted");
     world.check();
     world.append_one("t", 0, 100).unwrap();
     world.run_until_idle();

@@ -1,4 +1,4 @@
-//! What lies on disk: Java's layout, and what happens when it is not as it should be.
+//! Tests of the files on disk: compatibility with Java's layout, and recovery from missing or invalid files.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, OpenMode};
@@ -61,7 +61,7 @@ fn queue_entries_hold_offset_size_and_tags_code() {
 fn a_queue_that_does_not_begin_at_zero_is_filled_with_blanks_and_survives() {
     let mut world = filled_world(FlushDiskType::Async);
     world.stop();
-    // Retention took the beginning of the log, and somebody deleted the queues.
+    // Retention deleted the first commit log file, and an operator deleted the queues.
     world.disk.remove(&path("commitlog/00000000000000000000")).unwrap();
     world.disk.remove_dir(&path("consumequeue")).unwrap();
     world.open();
@@ -105,15 +105,16 @@ fn losing_an_unflushed_queue_file_keeps_older_files() {
     fill(&mut world, 10);
     world.now += 60_000;
     run_jobs(&mut world);
-    // One more than is durable when the checkpoint is written: it cannot count the messages of all queues.
+    // This message is not yet durable when the checkpoint is written, so the checkpoint cannot record the total message
+    // count of the queues.
     fill(&mut world, 1);
     run_jobs(&mut world);
-    // So many that they are written although it is not time for the queues to be durable.
+    // Append enough messages that their queue entries are written although no queue fsync is due.
     fill(&mut world, 79);
     world.now += 1_000;
     world.run_until_idle();
     world.crash(Crash::Process);
-    // As after a power failure that kept the name of the third file and not that of the second.
+    // Simulates a power loss that kept the directory entry of the third queue file but not that of the second.
     assert!(world.disk.content(&path("consumequeue/t/0/00000000000000000640")).is_some());
     world.disk.remove(&path("consumequeue/t/0/00000000000000000320")).unwrap();
     world.open();
@@ -137,13 +138,13 @@ fn stale_index_entries_are_discarded_after_a_crash() {
     world.now += 5_000;
     world.run_until_idle();
     world.crash(Crash::Process);
-    // As after a power failure that kept the new items of the index and lost the messages they point to.
+    // Simulates a power loss that kept the new index entries but lost the messages that they point to.
     let log = world.disk.open(&path("commitlog/00000000000000000000"), OpenMode::Existing).unwrap();
     log.zero(durable, LOG_FILE_BYTES - durable).unwrap();
     world.open();
     world.trim_model_to_log();
     assert_eq!(world.model.len(), 10);
-    // The log grows past what those items point to, with fewer keys.
+    // The log grows past the offsets in the stale entries, but with fewer keys.
     world.append_one("t", 0, 3_000).unwrap();
     world.now += 60_000;
     world.run_until_idle();
@@ -192,7 +193,7 @@ fn recovery_replays_only_records_after_the_checkpoint() {
         world.now += 30_000;
         world.run_until_idle();
         world.crash(Crash::Power);
-        assert_eq!(world.open_and_count_replayed(), 0, "all of it was in the checkpoint");
+        assert_eq!(world.open_and_count_replayed(), 0, "the checkpoint must cover all records");
         world.trim_model_to_log();
         world.check();
         for _ in 0..3 {
@@ -211,7 +212,7 @@ fn busy_world() -> World {
         world.append_one("t", 0, 100).unwrap();
         world.dispatch();
         world.now += 100;
-        // Something is always appended and dispatched between a job's start and its end.
+        // A message is always appended and dispatched between the creation of a job and its completion.
         if !world.pending_jobs.is_empty() {
             world.run_job(0);
         }
@@ -235,11 +236,11 @@ fn busy_store_detects_missing_queue_files() {
 #[test]
 fn busy_store_advances_its_checkpoint() {
     let mut world = busy_world();
-    let checkpoint = world.disk.content(&path("checkpoint")).expect("a checkpoint was written");
+    let checkpoint = world.disk.content(&path("checkpoint")).expect("a checkpoint must have been written");
     assert!(read_i64(&checkpoint, 40) > world.model.last().unwrap().end / 2);
     world.crash(Crash::Process);
     let read = world.open_and_count_replayed();
-    assert!(read > 0 && read < 600, "{read} of 1200 records were read again");
+    assert!(read > 0 && read < 600, "{read} of 1200 records were replayed");
     world.trim_model_to_log();
     world.check();
     world.check_keys();
@@ -263,7 +264,7 @@ fn file_with_wrong_size_is_reported() {
         world.stop();
         world.disk.open(&path(file), OpenMode::Create { len: LOG_FILE_BYTES + 1 }).unwrap();
         let Err(Error::FileSize { path: reported_path, actual, key: reported_key, .. }) = world.try_open() else {
-            panic!("{file} is refused")
+            panic!("{file} must be rejected for its size")
         };
         assert_eq!((reported_path, actual, reported_key), (path(file), LOG_FILE_BYTES + 1, key));
     }
@@ -280,7 +281,9 @@ fn missing_log_file_is_reported_and_empty_last_file_is_tolerated() {
     world.check();
     world.stop();
     world.disk.remove(&path("commitlog/00000000000000008192")).unwrap();
-    let Err(Error::MissingFile { path: reported_path }) = world.try_open() else { panic!("a gap is refused") };
+    let Err(Error::MissingFile { path: reported_path }) = world.try_open() else {
+        panic!("a gap in the log must be rejected")
+    };
     assert_eq!(reported_path, path("commitlog/00000000000000008192"));
 }
 
@@ -310,12 +313,12 @@ fn lost_queues_are_rebuilt_from_the_log() {
     }
 }
 
-/// The checkpoint that was there before must not vouch for what has come to the disk of them by then.
+/// After a crash during a rebuild, the old checkpoint must not make the partly rebuilt queues look complete.
 #[test]
 fn queue_rebuild_survives_a_crash() {
     let mut world = filled_world(FlushDiskType::Async);
     world.crash(Crash::Process);
-    // A busy store does not know how many messages there are at the checkpoint's position.
+    // Erase the message count, as in the checkpoint of a busy store, which does not know the count at that position.
     let mut checkpoint = world.disk.content(&path("checkpoint")).unwrap();
     checkpoint[4_080..4_088].copy_from_slice(&(-1i64).to_be_bytes());
     let crc = crc32fast::hash(&checkpoint[4_072..4_088]);
@@ -324,14 +327,14 @@ fn queue_rebuild_survives_a_crash() {
     world.disk.remove_dir(&path("consumequeue")).unwrap();
     world.open();
     world.crash(Crash::Process);
-    // The first of their files is being made.
+    // The crash happened while the first queue file was being created.
     world.disk.create_dir(&path("consumequeue/t/0")).unwrap();
     world.open();
     world.trim_model_to_log();
     world.check();
 }
 
-/// The disk of the log is not mounted, or its path is wrong.
+/// The commit log's disk is not mounted, or its configured path is wrong.
 #[test]
 fn unmounted_log_fails_startup_and_opens_intact_when_remounted() {
     for (lost, is_stopped) in [("consumequeue", true), ("checkpoint", true), ("index", false)] {
@@ -343,7 +346,8 @@ fn unmounted_log_fails_startup_and_opens_intact_when_remounted() {
         }
         let log = world.disk.snapshot(&path("commitlog"));
         world.disk.mount(&path("commitlog"), Vec::new());
-        // Queues and checkpoint each know of it, and nothing is made of its folder.
+        // Either the queues or the checkpoint are enough to show that a log existed. The failed start must not create
+        // the log's directory.
         world
             .disk
             .paths()
@@ -352,7 +356,7 @@ fn unmounted_log_fails_startup_and_opens_intact_when_remounted() {
             .for_each(|file| world.disk.delete_durably(file));
         let before = world.disk.paths();
         let Err(Error::MissingCommitLog { log: reported_path, .. }) = world.try_open() else {
-            panic!("it is missed without {lost}")
+            panic!("the missing log must be detected without {lost}")
         };
         assert_eq!((reported_path, world.disk.paths()), (path("commitlog"), before));
         assert!(!world.disk.exists(&path("commitlog")));
@@ -372,7 +376,7 @@ fn store_without_a_log_starts_empty_only_on_request() {
         world.disk.remove_dir(&path("commitlog")).unwrap();
         world.options.is_resyncing = resync;
         if !resync {
-            let Err(error) = world.try_open() else { panic!("it is missed") };
+            let Err(error) = world.try_open() else { panic!("the missing log must be detected") };
             let error_text = error.to_string();
             assert!(error_text.ends_with("remove /store/consumequeue and /store/checkpoint too"), "{error_text}");
             world.disk.remove_dir(&path("consumequeue")).unwrap();
@@ -390,7 +394,7 @@ fn store_reset_survives_a_failed_start_and_power_loss() {
     world.crash(Crash::Process);
     world.disk.mount(&path("commitlog"), Vec::new());
     world.options.is_resyncing = true;
-    // What it has written of the checkpoint can be read, and will not be there after a loss of power.
+    // The failed fsync leaves a new checkpoint that is readable but would not survive a power loss.
     world.disk.fail_syncs(1);
     assert!(world.try_open().is_err());
     world.disk.crash(Crash::Process);

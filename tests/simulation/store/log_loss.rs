@@ -1,4 +1,5 @@
-//! What a start finds out about a log, of a group above all; and that the next one knows it too when this one fails.
+//! Tests of log loss detection at startup, mainly for members of a DLedger group. If a start fails, the next start must
+//! detect the loss too.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, OpenMode};
@@ -8,7 +9,7 @@ use mqcontainer::store::{CommitOffsetSource, Options};
 use crate::disk::Crash;
 use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 
-/// A member that has stopped; all its messages are committed.
+/// Builds a stopped group member whose messages are all committed.
 fn stopped_member(seed: u64) -> World {
     let commits = Some(CommitOffsetSource::Unknown);
     let mut world = World::with_options(seed, Options { commits, ..options(FlushDiskType::Sync) });
@@ -24,7 +25,7 @@ fn stopped_member(seed: u64) -> World {
     world
 }
 
-/// Else a record that was never written as a whole would count as damaged, and what follows it as good.
+/// If the power loss were forgotten, recovery would treat a torn record as corruption and keep the records after it.
 #[test]
 fn power_loss_is_still_detected_after_a_failed_start() {
     let mut world = World::new(61, FlushDiskType::Async);
@@ -40,7 +41,7 @@ fn power_loss_is_still_detected_after_a_failed_start() {
     world.crash(Crash::Power);
     let log = world.disk.open(&path("commitlog/00000000000000000000"), OpenMode::Existing).unwrap();
     log.zero(1_024, 512).unwrap();
-    // A wrong file in the way, which somebody removes.
+    // A queue file of the wrong size fails the first start, and is then removed.
     let stray_file = path("consumequeue/t/0/00000000000000000320");
     world.disk.open(&stray_file, OpenMode::Create { len: 1 }).unwrap();
     assert!(world.try_open().is_err());
@@ -49,7 +50,7 @@ fn power_loss_is_still_detected_after_a_failed_start() {
     assert_eq!((world.store().written().0, world.store().has_lost_messages()), (world.model[0].end, false));
 }
 
-/// A member of a DLedger group that has lost what its group had committed would vote as if it had it.
+/// Otherwise a member of a DLedger group that has lost committed data would vote as if it still had that data.
 #[test]
 fn log_loss_is_still_detected_after_a_failed_start() {
     for corruption in ["the newest files are gone", "the last message is gone", "a bit turned"] {
@@ -69,16 +70,17 @@ fn log_loss_is_still_detected_after_a_failed_start() {
             }
         }
         if corruption != "the newest files are gone" {
-            // So that all of the log is read.
+            // Deleting the queues makes recovery read the whole log.
             world.disk.remove_dir(&path("consumequeue")).unwrap();
         }
         for _ in 0..3 {
             world.open();
             assert!(world.store().has_lost_committed() || world.store().has_lost_messages(), "{corruption}");
-            // Something that comes later fails, so nobody has noted it.
+            // A later step of the startup fails before the loss has been recorded.
             world.crash(Crash::Process);
         }
-        // Once it runs, its doubt is on disk, and it knows to be committed what it has.
+        // Once the member runs, the suspected loss has been persisted, so the store lowers its commit offset to the
+        // data that it has.
         world.open();
         world.run_until_idle();
         world.crash(Crash::Process);
@@ -89,7 +91,8 @@ fn log_loss_is_still_detected_after_a_failed_start() {
 
 #[test]
 fn corrupt_queue_offset_in_uncommitted_record_keeps_the_queue_intact() {
-    // The bytes of the number of the last three records of a queue, 15 to 17: so one becomes 0.
+    // Corrupts each byte of the queue offset in the queue's last three records (offsets 15 to 17). Flipping bit 4 turns
+    // offset 16 into 0.
     for (byte, index) in (20..28).flat_map(|byte| [(byte, 0), (byte, 1), (byte, 2)]) {
         let mut world = stopped_member(62);
         world.open();
@@ -123,7 +126,7 @@ fn commit_offset_may_fall_inside_a_recovered_record() {
     }
 }
 
-/// Number 19 behind 16 looks like a 17 with a turned bit.
+/// After a gap, queue offset 19 directly follows 16 and could be mistaken for a corrupt 17.
 #[test]
 fn replica_of_a_repaired_log_keeps_offsets_after_the_gap() {
     let mut world = stopped_member(64);
@@ -148,7 +151,7 @@ fn replica_of_a_repaired_log_keeps_offsets_after_the_gap() {
         world.disk.remove_dir(&path("consumequeue")).unwrap();
         world.open();
         world.run_until_idle();
-        assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 20, "copy: {is_replica}");
+        assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 20, "replica: {is_replica}");
         world.stop();
     }
 }

@@ -1,6 +1,7 @@
-//! The store on a disk that fails: what was promised survives, what was not promised does not come back.
+//! Simulation of the store on a faulty disk. Data reported as durable must survive, and rejected or truncated data must
+//! not reappear.
 //!
-//! `STORE_SEED=n cargo test --test simulation store::seeds` repeats one seed; `STORE_SEEDS=n` runs so many.
+//! `STORE_SEED=n cargo test --test simulation store::seeds` repeats one seed. `STORE_SEEDS=n` runs n seeds.
 
 mod copy_seeds;
 mod corruption;

@@ -1,4 +1,4 @@
-//! What a copy gives up goes to a folder of its own, or nothing is given up.
+//! Tests of quarantine. A replica discards data only after saving it in the `set-aside` directory.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -14,7 +14,7 @@ use crate::disk::Crash;
 use crate::store::replication::{catch_up, follower};
 use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 
-/// A slave with some files of log, all that is made of them on disk.
+/// Builds a slave with several commit log files, whose queues and index are on disk.
 fn filled_follower() -> World {
     let mut leader = World::new(50, FlushDiskType::Async);
     for index in 0..40 {
@@ -28,12 +28,12 @@ fn filled_follower() -> World {
     follower
 }
 
-/// What is in a folder of the store.
+/// Lists the files under a directory of the store.
 fn files_in(world: &World, dir: &str) -> Vec<PathBuf> {
     world.disk.paths().into_iter().filter(|file| file.starts_with(path(dir))).collect()
 }
 
-/// Gives up what is behind a position; whether that worked.
+/// Quarantines and truncates the log after `to`. Returns whether that succeeded.
 fn quarantine_from(world: &mut World, to: PhysicalOffset) -> bool {
     world.now += 1_000;
     let now = Millis(world.now);
@@ -49,14 +49,15 @@ fn quarantine_on_a_full_disk_leaves_no_files_behind() {
     let mut world = filled_follower();
     let to = PhysicalOffset(world.model.iter().rev().nth(3).unwrap().physical_offset);
     let end = world.store().written();
-    // More often than copies are kept; the disk says that it has room, as one with a quota does.
+    // Try more often than the number of quarantine directories that are kept. The disk reports free space but rejects
+    // writes, as one with a quota does.
     for _ in 0..20 {
         world.disk.limit_space(Some(4_000));
         assert!(!quarantine_from(&mut world, to));
         assert_eq!((files_in(&world, "set-aside"), world.store().written()), (Vec::new(), end));
     }
     world.disk.limit_space(None);
-    // One that says how full it is gets no byte.
+    // If the disk reports that it is full, the store must not even try to write.
     world.disk.set_used_ratio(Some(1.0));
     let (paths_before, errors) = (world.disk.paths(), world.disk.error_count());
     assert!(!quarantine_from(&mut world, to));
@@ -103,14 +104,14 @@ fn log_on_a_separate_disk_is_quarantined_on_that_disk() {
         assert!(others.iter().any(|file| file.ends_with("checkpoint")), "{quarantined:?}");
         assert_eq!(files_in(&world, "consumequeue"), Vec::<PathBuf>::new());
         assert!(world.disk.content(&path("give-way")).is_none());
-        // And it goes on.
+        // The store must open again afterwards.
         world.crash(Crash::Process);
         world.open();
     }
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "links are made outside of the store")]
+#[allow(clippy::disallowed_methods, reason = "the test creates symlinks outside the store")]
 fn resync_keeps_symlinked_directories() {
     let dir = tempfile::tempdir().unwrap();
     let [root, other] = ["root", "other"].map(|name| dir.path().join(name));

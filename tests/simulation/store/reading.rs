@@ -1,4 +1,4 @@
-//! Reading: statuses, limits, filters, times, keys.
+//! Tests of reads: statuses, limits, filters, and lookups by time and by key.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::protocol::headers::offset::Boundary;
@@ -20,7 +20,7 @@ fn read(world: &World, from: i64, max_messages: usize, max_bytes: usize, tag: Op
     world.view().read(&request, ReadMode::Blocking).unwrap()
 }
 
-/// Ten messages, the numbers 0 to 9, stored at 1,000 ms distance two at a time; tags x and y by turns.
+/// Appends ten messages at queue offsets 0 to 9, in pairs stored 1,000 ms apart. Their tags alternate between x and y.
 fn append_ten_messages(world: &mut World, write_to_disk: bool) {
     for index in 0..10u8 {
         let tag = if index % 2 == 0 { "x" } else { "y" };
@@ -61,10 +61,18 @@ fn limits_and_filters_hold_in_memory_and_in_files() {
         let found = |read: ReadResult| (read.status, read.next.0, read.messages.len());
         assert_eq!(found(read(&world, 0, 3, 1 << 20, None)), (GetStatus::Found, 3, 3));
         assert_eq!(found(read(&world, 0, 32, 500, None)), (GetStatus::Found, 2, 2));
-        assert_eq!(found(read(&world, 0, 32, 1, None)), (GetStatus::Found, 1, 1), "one message is always given");
+        assert_eq!(
+            found(read(&world, 0, 32, 1, None)),
+            (GetStatus::Found, 1, 1),
+            "a read must return at least one message"
+        );
         let y = i64::from(b'y');
         assert_eq!(found(read(&world, 0, 32, 1 << 20, Some(y))), (GetStatus::Found, 10, 5));
-        assert_eq!(found(read(&world, 0, 2, 1 << 20, Some(y))), (GetStatus::Found, 4, 2), "Java stops when it is full");
+        assert_eq!(
+            found(read(&world, 0, 2, 1 << 20, Some(y))),
+            (GetStatus::Found, 4, 2),
+            "as in Java, the scan must stop when the batch is full"
+        );
         assert_eq!(found(read(&world, 0, 32, 1 << 20, Some(1))), (GetStatus::NoMatchedMessage, 10, 0));
     }
 }
@@ -109,7 +117,7 @@ fn offset_lookup_by_time_matches_java() {
     };
     assert_eq!((offset_at(&world, 0, Boundary::Lower), offset_at(&world, 0, Boundary::Upper)), (0, 0));
     append_ten_messages(&mut world, true);
-    // Numbers 0, 1 at 0 ms; 2, 3 at 1,000 ms; ...; 8, 9 at 4,000 ms.
+    // Queue offsets 0 and 1 are stored at 0 ms, 2 and 3 at 1,000 ms, and so on up to 8 and 9 at 4,000 ms.
     for (time, lower, upper) in
         [(-1, 0, 0), (0, 0, 1), (1, 2, 1), (1_000, 2, 3), (2_500, 6, 5), (4_000, 8, 9), (4_001, 10, 9)]
     {

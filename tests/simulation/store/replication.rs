@@ -1,4 +1,4 @@
-//! A store whose log is a copy of another's.
+//! Tests of a store that replicates the commit log of another store.
 
 use bytes::Bytes;
 use mqcontainer::config::FlushDiskType;
@@ -11,19 +11,19 @@ use crate::store::world::{LOG_FILE_BYTES, World, path};
 
 const SEGMENT_BYTES: i64 = LOG_FILE_BYTES as i64;
 
-/// A slave without a byte.
+/// Builds an empty slave.
 pub fn follower(seed: u64, flush: FlushDiskType) -> World {
     let mut world = World::new(seed, flush);
     world.store().follow_master();
     world
 }
 
-/// Bytes of a log from a position on, of one file.
+/// Reads up to `max` bytes of the commit log at `from`, without crossing a file boundary.
 pub fn bytes_at(world: &World, from: PhysicalOffset, max: usize) -> Option<Bytes> {
     world.view().log_bytes(from, max, ReadMode::Blocking).unwrap()
 }
 
-/// Sends frames of at most `frame` bytes until the copy is complete.
+/// Replicates frames of at most `frame_bytes` bytes until the follower has caught up.
 pub fn catch_up(leader: &World, follower: &mut World, frame_bytes: usize) {
     let mut at = follower.store().written();
     if at == PhysicalOffset(0) {
@@ -35,7 +35,7 @@ pub fn catch_up(leader: &World, follower: &mut World, frame_bytes: usize) {
     }
 }
 
-/// The follower has the leader's messages below its end, and nothing else.
+/// Checks that the follower has exactly the leader's messages up to the end of its own log.
 pub fn check_replica(leader: &World, follower: &mut World) {
     let (first, written) = follower.view().log_range();
     assert!(written <= leader.view().log_range().1);
@@ -45,7 +45,7 @@ pub fn check_replica(leader: &World, follower: &mut World) {
         let replica_bytes = bytes_at(follower, at, max).unwrap();
         assert!(
             bytes_at(leader, at, replica_bytes.len()).unwrap() == replica_bytes,
-            "the copy differs somewhere behind {at}"
+            "the replica differs from the leader after offset {at}"
         );
         at = at + replica_bytes.len() as i64;
     }
@@ -94,7 +94,7 @@ fn empty_replica_starts_at_the_newest_file_of_its_master() {
     assert!(start.0 > SEGMENT_BYTES && start.0 % SEGMENT_BYTES == 0);
     for crash in [Crash::Process, Crash::Power] {
         let mut follower = World::new(32, FlushDiskType::Async);
-        // A file that was made ahead before it became a slave.
+        // The store preallocates its first log file before it becomes a slave.
         follower.run_until_idle();
         assert!(follower.disk.content(&path("commitlog/00000000000000000000")).is_some());
         follower.store().follow_master();
@@ -133,7 +133,7 @@ fn partial_record_is_not_written_and_is_replicated_again() {
     assert!(log[usize::try_from(first_record_end.0).unwrap()..].iter().all(|byte| *byte == 0));
     follower.run_until_idle();
     check_replica(&leader, &mut follower);
-    // A new connection, without a new start of the store.
+    // Replication resumes on a new connection, without a restart of the store.
     catch_up(&leader, &mut follower, 1 << 20);
     follower.run_until_idle();
     check_replica(&leader, &mut follower);
@@ -176,7 +176,7 @@ fn raw_append_fails_cleanly_on_a_full_or_failing_disk() {
     let log = follower.disk.open(&path("commitlog/00000000000000000000"), OpenMode::Existing).unwrap();
     let mut header = [1; 8];
     log.read_exact_at(0, &mut header).unwrap();
-    assert_eq!(header, [0; 8], "bytes of the failed write are erased");
+    assert_eq!(header, [0; 8], "the bytes of the failed write must be erased");
     follower.disk.limit_space(None);
     assert_eq!(follower.store().append_raw(at, bytes.clone(), now), Ok(end));
     follower.run_until_idle();
@@ -198,7 +198,7 @@ fn recreated_topic_restarts_at_zero_on_the_replica() {
         let mut follower = follower(38, FlushDiskType::Async);
         (0..40).for_each(|index| drop(leader.append_one("t", index % 2, 20).unwrap()));
         catch_up(&leader, &mut follower, 1000);
-        // The old units are in files, durably.
+        // Let the old queue entries be written and fsynced.
         follower.now += 30_000;
         follower.run_until_idle();
         check_replica(&leader, &mut follower);
@@ -218,7 +218,7 @@ fn recreated_topic_restarts_at_zero_on_the_replica() {
         assert_eq!(
             follower.open_and_count_replayed(),
             0,
-            "the old units were gone from the files before the checkpoint moved"
+            "the old queue entries must be removed from the files before the checkpoint advances"
         );
         check_replica(&leader, &mut follower);
     }
@@ -227,7 +227,7 @@ fn recreated_topic_restarts_at_zero_on_the_replica() {
 #[test]
 fn promoted_replica_continues_offsets_of_undispatched_records() {
     let mut leader = filled_leader(5);
-    // Nothing is readable without a sync.
+    // With SYNC_FLUSH, no message is readable until the log is fsynced.
     let mut follower = follower(39, FlushDiskType::Sync);
     catch_up(&leader, &mut follower, 1000);
     leader.store().delete_topic("t");
@@ -243,7 +243,7 @@ fn promoted_replica_continues_offsets_of_undispatched_records() {
     follower.run_job(count_job);
     assert!(follower.events.iter().any(|event| matches!(event, Event::Leading)));
     assert_eq!(follower.flushed, 0);
-    // The model knows the numbers: one message each of t and u.
+    // `append_one` checks the queue offsets against the model, which has one message each in t and u.
     follower.append_one("t", 0, 20).unwrap();
     follower.append_one("u", 0, 20).unwrap();
     follower.run_until_idle();
@@ -262,7 +262,7 @@ fn promotion_triggers_an_immediate_fsync() {
         follower.collect_jobs();
         follower.pending_jobs.iter().any(|job| job.name() == "sync log")
     };
-    assert!(!has_fsync_job(&mut follower), "a copy waits for its interval");
+    assert!(!has_fsync_job(&mut follower), "a replica must wait for its flush interval");
     follower.store().lead();
     assert!(has_fsync_job(&mut follower));
     follower.run_until_idle();
@@ -305,7 +305,7 @@ fn topic_recreated_during_a_queue_write_keeps_its_new_messages() {
     world.model.clear();
     (0..64).for_each(|_| drop(world.append_one("t", 0, 10).unwrap()));
     world.dispatch();
-    // The job of before takes what it finds.
+    // The job that was created before the deletion now runs against the recreated queue.
     world.run_until_idle();
     world.now += 30_000;
     world.run_until_idle();
@@ -331,8 +331,8 @@ fn truncation_below_the_checkpoint_survives_a_crash() {
         (0..5).for_each(|index| drop(follower.append_one("t", index % 2, 700).unwrap()));
         follower.now += 60_000;
         run_jobs(&mut follower);
-        // More than is durable when the checkpoint is written: it cannot count the messages of all queues, which would tell that
-        // it is too new.
+        // This message is not yet durable when the checkpoint is written, so the checkpoint cannot record the total
+        // message count of the queues. That count would reveal that the checkpoint is ahead of the truncated log.
         follower.append_one("t", 1, 700).unwrap();
         run_jobs(&mut follower);
         let checkpoint = follower.disk.content(&path("checkpoint")).unwrap();

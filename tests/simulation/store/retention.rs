@@ -1,4 +1,5 @@
-//! Retention takes files of the log at any moment, and nothing with them that was nowhere else.
+//! Tests of retention. Commit log files may be deleted at any moment, and that must not lose state that only they
+//! recorded, such as queue offsets.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::protocol::headers::offset::Boundary;
@@ -10,12 +11,12 @@ use crate::store::world::{World, path};
 
 const HOUR: i64 = 3_600_000;
 
-/// Messages of queue 0 that fill so many files of the log.
+/// Appends enough messages to queue 0 to fill `files` commit log files.
 pub fn fill_log_files(world: &mut World, files: usize) {
     (0..files * 8).for_each(|_| drop(world.append_one("t", 0, 900).unwrap()));
 }
 
-/// Everything there is expires, and an operator wants it deleted.
+/// Advances the time until all files have expired, and requests their deletion as an operator would.
 pub fn expire_all(world: &mut World) {
     world.disk.set_now(world.now);
     world.now += 100 * HOUR;
@@ -41,14 +42,14 @@ fn time_lookup_returns_min_offset_after_retention() {
             (range.min, range.min)
         );
     }
-    // Of queue 1 nothing is left but its end.
+    // All messages of queue 1 have expired, and only its max offset remains.
     assert_eq!(offset_at(1, i64::MAX, Boundary::Upper).0, 3);
 }
 
 #[test]
 fn queue_keeps_max_offset_when_its_messages_expire() {
     for crash in [Crash::Process, Crash::Power] {
-        // Ended after so many jobs, wherever retention is by then.
+        // Crash after each number of jobs, to interrupt retention at every stage.
         for jobs in 0..25 {
             let mut world = World::new(jobs, FlushDiskType::Sync);
             (0..40).for_each(|_| drop(world.append_one("t", 1, 10).unwrap()));
@@ -74,10 +75,10 @@ fn queue_keeps_max_offset_when_its_messages_expire() {
 #[test]
 fn retention_flushes_queues_then_deletes_all_expired_files() {
     let mut world = World::new(31, FlushDiskType::Async);
-    // Nothing is due by time, so that only retention can want the queues settled.
+    // The files are backdated so that no periodic queue flush becomes due. Only retention can trigger the flush.
     world.disk.set_now(world.now - 100 * HOUR);
     fill_log_files(&mut world, 4);
-    // Long enough for the log to be synced.
+    // Wait long enough for the commit log to be fsynced.
     world.now += 1_000;
     world.run_until_idle();
     world.store().delete_expired();
@@ -98,7 +99,8 @@ fn late_create_job_does_not_recreate_a_deleted_file() {
         world.collect_jobs();
         let create_job = world.pending_jobs.iter().position(|job| job.name() == "create log file").unwrap();
         let create_job = world.pending_jobs.swap_remove(create_job);
-        // The log does not wait for that job: it makes the file itself and goes on, until retention takes it.
+        // The log does not wait for that job. It creates the file itself and continues, and retention later deletes the
+        // file.
         fill_log_files(&mut world, 4);
         world.run_until_idle();
         expire_all(&mut world);

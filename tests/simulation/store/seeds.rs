@@ -1,11 +1,11 @@
-//! Random work, random crashes.
+//! Randomized store workloads with random crashes.
 
 use mqcontainer::config::FlushDiskType;
 
 use crate::disk::{Crash, SimRng};
 use crate::store::world::{World, random_batches};
 
-/// Seeds of an ordinary run.
+/// The default number of seeds.
 const SEEDS: u64 = 300;
 
 fn env_number(name: &str) -> Option<u64> {
@@ -17,7 +17,7 @@ fn seeds() {
     run("seeds", SEEDS, simulate);
 }
 
-/// Runs a test for many seeds, or for the one of the environment.
+/// Runs `simulate` for a range of seeds, or only for the seed in `STORE_SEED`.
 pub fn run(test: &str, default_count: u64, simulate: fn(u64)) {
     let seeds = match env_number("STORE_SEED") {
         Some(seed) => seed..seed + 1,
@@ -29,7 +29,7 @@ pub fn run(test: &str, default_count: u64, simulate: fn(u64)) {
     }
 }
 
-/// Several lives of one store.
+/// Runs one store through several rounds of work, stop or crash, and recovery.
 fn simulate(seed: u64) {
     let mut rng = SimRng::new(seed);
     let flush = if rng.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async };
@@ -58,7 +58,7 @@ fn simulate(seed: u64) {
         world.check();
         world.check_keys();
         if rng.percent(50) {
-            // What recovery rebuilt must also be there after the next crash.
+            // The data that recovery rebuilt must also survive the next crash.
             world.now += 30_000;
             world.run_until_idle();
             world.check();

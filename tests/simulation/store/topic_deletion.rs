@@ -1,4 +1,5 @@
-//! A topic that was deleted stays so, wherever a crash comes, and nothing else suffers for it.
+//! Tests of topic deletion. A deleted topic stays deleted after a crash at any point, and other topics are not
+//! affected.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::Disk;
@@ -6,10 +7,11 @@ use mqcontainer::env::Disk;
 use crate::disk::Crash;
 use crate::store::world::{World, path};
 
-/// Messages that recovery has to read at most when the queues are whole: those since the last time they were settled.
+/// The maximum number of messages that recovery may replay when the queues are intact: those appended since the last
+/// queue flush.
 const REPLAYED_MAX: u64 = 12;
 
-/// Deletes topic `a` as a broker does that answers when this is safe.
+/// Deletes topic `a` and persists the deletion, as a broker does before it responds.
 fn delete(world: &mut World) {
     world.store().delete_topic("a");
     world.store().persist_deletions()(&world.disk.clone()).unwrap();
@@ -26,7 +28,7 @@ fn run_jobs(world: &mut World, jobs: u64) {
     }
 }
 
-/// A topic is deleted beside another one, perhaps made again, and then the broker or the machine ends after so many jobs.
+/// Deletes one of two topics, optionally recreates it, and crashes after `jobs` jobs. Then checks the recovered store.
 fn check(crash: Crash, jobs: u64, is_recreated: bool) {
     let mut world = World::new(jobs, FlushDiskType::Async);
     let send = |world: &mut World, topic: &str, count: i32| {
@@ -36,7 +38,7 @@ fn check(crash: Crash, jobs: u64, is_recreated: bool) {
     world.run_until_idle();
     world.now += 30_000;
     world.run_until_idle();
-    // Some of its messages are behind the point where recovery begins.
+    // Some messages of the deleted topic lie after the checkpoint, so recovery replays them.
     send(&mut world, "a", 4);
     send(&mut world, "b", 4);
     world.dispatch();
@@ -48,7 +50,7 @@ fn check(crash: Crash, jobs: u64, is_recreated: bool) {
     run_jobs(&mut world, jobs - jobs / 2);
     world.crash(crash);
     let replayed = world.open_and_count_replayed();
-    assert!(replayed <= REPLAYED_MAX, "{crash:?} after {jobs} jobs: {replayed} messages read again");
+    assert!(replayed <= REPLAYED_MAX, "{crash:?} after {jobs} jobs: {replayed} messages were replayed");
     world.trim_model_to_log();
     world.check();
     let remaining = world.model.iter().filter(|message| message.topic == "a" && message.queue == 0).count();
@@ -87,7 +89,7 @@ fn rebuilding_queues_keeps_modification_times_of_log_files() {
     world.disk.remove_dir(&path("consumequeue/b")).unwrap();
     world.now += 3_600_000;
     world.disk.set_now(world.now);
-    assert!(world.open_and_count_replayed() >= 60, "all of the log is read");
+    assert!(world.open_and_count_replayed() >= 60, "recovery must read the whole log");
     assert_eq!(modified_times(&world), before);
     world.trim_model_to_log();
     world.check();

@@ -1,4 +1,4 @@
-//! A store, its owner, and a model of what it must hold.
+//! Test harness that drives a store as a broker would and keeps a model of its expected contents.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::disk::{Crash, SimDisk, SimRng};
 pub const LOG_FILE_BYTES: u64 = 8192;
 pub const QUEUE_FILE_BYTES: u64 = 20 * 16;
 pub const ROOT: &str = "/store";
-/// Who ends at work has made fewer changes to the disk.
+/// A job or recovery that is interrupted by a crash makes fewer than this many changes to the disk.
 const WRITES_BEFORE_CRASH_MAX: u64 = 16;
 
 pub fn options(flush: FlushDiskType) -> Options {
@@ -86,7 +86,7 @@ pub fn message(topic: &str, queue: i32, body: &[u8], properties: &str) -> NewMes
     }
 }
 
-/// A message that was given a place.
+/// The model's record of a message that the store has accepted.
 #[derive(Clone, Debug)]
 pub struct StoredMessage {
     pub topic: String,
@@ -99,17 +99,17 @@ pub struct StoredMessage {
     pub store_time: i64,
 }
 
-/// Everything of one run.
+/// The state of one run: the disk, the store, the clock and the model.
 pub struct World {
     pub disk: SimDisk,
     pub options: Options,
     pub store: Option<Store>,
     pub now: i64,
-    /// How much of that the wall clock was set forward.
+    /// The number of milliseconds of `now` by which the wall clock was set forward. The monotonic clock excludes them.
     pub clock_step: i64,
-    /// What the log must hold, in its order.
+    /// The messages that the commit log must contain, in order.
     pub model: Vec<StoredMessage>,
-    /// What the owner was told to be durable.
+    /// The offset up to which the store has reported the log as durable.
     pub flushed: i64,
     pub pending_jobs: Vec<Job>,
     pub arrivals: Vec<Arrival>,
@@ -141,17 +141,17 @@ impl World {
     }
 
     pub fn open(&mut self) {
-        self.store = Some(self.try_open().expect("the store opens"));
+        self.store = Some(self.try_open().expect("the store must open"));
     }
 
     pub fn try_open(&self) -> Result<Store, Error> {
         self.open_with(&Progress::default())
     }
 
-    /// Opens and returns the number of records that recovery read.
+    /// Opens the store and returns the number of records that recovery replayed.
     pub fn open_and_count_replayed(&mut self) -> u64 {
         let progress = Progress::default();
-        self.store = Some(self.open_with(&progress).expect("the store opens"));
+        self.store = Some(self.open_with(&progress).expect("the store must open"));
         progress.records()
     }
 
@@ -160,7 +160,7 @@ impl World {
         Store::open(self.options.clone(), disk, self.clocks(), progress)
     }
 
-    /// Appends one message alone.
+    /// Appends a single unique message with a body of `len` bytes.
     pub fn append_one(&mut self, topic: &str, queue: i32, len: usize) -> Result<Appended, AppendError> {
         let message = self.unique_message(topic, queue, len);
         self.append(vec![vec![message]]).remove(0)
@@ -174,13 +174,13 @@ impl World {
         self.store.as_ref().unwrap().view()
     }
 
-    /// Appends batches as the model's messages.
+    /// Appends batches to the store and adds the accepted messages to the model.
     pub fn append(&mut self, batches: Vec<Vec<NewMessage>>) -> Vec<Result<Appended, AppendError>> {
         let appends: Vec<Append> =
             batches.iter().map(|messages| Append { messages: messages.clone().into() }).collect();
         let now = Millis(self.now);
         let results = self.store().append(&appends, now);
-        assert_eq!(results.len(), batches.len(), "one answer each");
+        assert_eq!(results.len(), batches.len(), "each batch must have one result");
         for (batch, result) in batches.iter().zip(&results) {
             let Ok(appended) = result else { continue };
             assert_eq!(appended.physical.len(), batch.len());
@@ -205,12 +205,15 @@ impl World {
             let last = self.model.last().unwrap();
             assert_eq!(appended.end.0, last.end);
             let first = &self.model[self.model.len() - batch.len()];
-            assert_eq!(appended.queue_offset.0, first.queue_offset, "numbers go on where the queue ended");
+            assert_eq!(
+                appended.queue_offset.0, first.queue_offset,
+                "queue offsets must continue at the end of the queue"
+            );
         }
         results
     }
 
-    /// The record's size, as it stands in the file.
+    /// Reads the size of the record at `physical` from the commit log file.
     fn size_at(&self, physical: PhysicalOffset) -> i64 {
         let segment = i64::try_from(self.options.store.commit_log_file_bytes).unwrap();
         let base = physical.0 / segment * segment;
@@ -221,7 +224,7 @@ impl World {
         i64::from(i32::from_be_bytes(size))
     }
 
-    /// Messages with distinct bodies.
+    /// Builds a message with a unique body and key.
     pub fn unique_message(&mut self, topic: &str, queue: i32, len: usize) -> NewMessage {
         self.message_counter += 1;
         let sequence = self.message_counter;
@@ -243,7 +246,7 @@ impl World {
         Now { wall: Millis(self.now), steady: Moment(self.now - self.clock_step) }
     }
 
-    /// Takes new jobs without running them.
+    /// Adds the store's new jobs to `pending_jobs` without running them.
     pub fn collect_jobs(&mut self) {
         let now = self.clocks();
         let jobs = self.store().jobs(now);
@@ -257,14 +260,14 @@ impl World {
         let events = self.store().complete(done, now);
         for event in &events {
             if let Event::Flushed(flushed_to) = event {
-                assert!(flushed_to.0 >= self.flushed, "flushed never goes back");
+                assert!(flushed_to.0 >= self.flushed, "the flushed offset must never decrease");
                 self.flushed = flushed_to.0;
             }
         }
         self.events.extend(events);
     }
 
-    /// Runs everything that is due until nothing is.
+    /// Dispatches records and runs jobs until no job is due.
     pub fn run_until_idle(&mut self) {
         for _ in 0..200 {
             self.dispatch();
@@ -276,7 +279,7 @@ impl World {
                 self.run_job(0);
             }
         }
-        panic!("the store never comes to rest");
+        panic!("the store never becomes idle");
     }
 
     pub fn crash(&mut self, crash: Crash) {
@@ -285,7 +288,7 @@ impl World {
         self.pending_jobs.clear();
     }
 
-    /// Ends in the midst of its jobs: each has done a part of its work.
+    /// Crashes while the pending jobs are running, after each has made a random number of changes to the disk.
     pub fn crash_during_jobs(&mut self, crash: Crash, rng: &mut SimRng) {
         for job in std::mem::take(&mut self.pending_jobs) {
             self.disk.crash_after_changes(rng.below(WRITES_BEFORE_CRASH_MAX), |disk| drop(job.run(disk)));
@@ -293,13 +296,13 @@ impl World {
         self.crash(crash);
     }
 
-    /// Ends while it opens, after some of that.
+    /// Starts to open the store and crashes after a random number of changes to the disk.
     pub fn crash_in_recovery(&mut self, crash: Crash, rng: &mut SimRng) {
         self.disk.crash_after_changes(rng.below(WRITES_BEFORE_CRASH_MAX), |_| drop(self.try_open()));
         self.crash(crash);
     }
 
-    /// An ordered stop; returns what the last job reported.
+    /// Shuts the store down gracefully.
     pub fn stop(&mut self) {
         self.store().drain();
         for _ in 0..200 {
@@ -312,7 +315,7 @@ impl World {
                 break;
             }
         }
-        assert!(self.store().is_drained(), "the store drains");
+        assert!(self.store().is_drained(), "the store must drain");
         let now = self.clocks();
         let job = self.store().stopping(now);
         self.pending_jobs.push(job);
@@ -321,7 +324,8 @@ impl World {
         self.store = None;
     }
 
-    /// After an opening: the log holds a prefix of the model that reaches at least to what was flushed; the rest is forgotten.
+    /// Drops the messages that did not survive a restart from the model. Checks that the log reaches at least the
+    /// flushed offset.
     pub fn trim_model_to_log(&mut self) {
         let end = self.store().written().0;
         assert!(end >= self.flushed, "flushed up to {}, but the log ends at {end}", self.flushed);
@@ -329,7 +333,7 @@ impl World {
         self.flushed = self.store().flushed().0;
     }
 
-    /// The store holds exactly the model.
+    /// Checks that the store contains exactly the messages of the model.
     pub fn check(&self) {
         let view = self.view();
         let first = view.usage().log_start.0;
@@ -339,10 +343,10 @@ impl World {
         }
         for ((topic, queue), messages) in &queues {
             let range = view.queue_range(topic, QueueId(*queue));
-            assert_eq!(range.max.0, messages.last().unwrap().queue_offset + 1, "end of {topic} {queue}");
+            assert_eq!(range.max.0, messages.last().unwrap().queue_offset + 1, "max offset of {topic} {queue}");
             let readable: Vec<_> = messages.iter().filter(|message| message.physical_offset >= first).collect();
             let min = readable.first().map_or(range.max.0, |message| message.queue_offset);
-            assert_eq!(range.min.0, min, "beginning of {topic} {queue}");
+            assert_eq!(range.min.0, min, "min offset of {topic} {queue}");
             self.check_queue(&view, topic, *queue, &readable);
         }
         for (topic, ids) in view.topics_with_queues() {
@@ -380,10 +384,10 @@ impl World {
             assert_eq!(read.next.0, from + i64::try_from(read.messages.len()).unwrap());
             from = read.next.0;
         }
-        assert!(remaining.next().is_none(), "{topic} {queue}: all read");
+        assert!(remaining.next().is_none(), "{topic} {queue}: some messages were not read");
     }
 
-    /// Every message of the model is found by its key.
+    /// Checks that every message of the model can be found by its key.
     pub fn check_keys(&self) {
         let view = self.view();
         let first = view.usage().log_start.0;
@@ -407,7 +411,7 @@ fn position_of(bytes: &[u8]) -> i64 {
     RecordView::parse(bytes, BodyCrc::Check).unwrap().physical_offset.0
 }
 
-/// A random batch.
+/// Builds one to six random batches of messages.
 pub fn random_batches(world: &mut World, rng: &mut SimRng) -> Vec<Vec<NewMessage>> {
     let topics = ["alpha", "%RETRY%beta", "gamma-topic"];
     let appends = 1 + rng.below(6);
@@ -423,7 +427,7 @@ pub fn random_batches(world: &mut World, rng: &mut SimRng) -> Vec<Vec<NewMessage
         .collect()
 }
 
-/// The path of a file below the store.
+/// Returns the path of a file under the store's root directory.
 pub fn path(relative: &str) -> PathBuf {
     Path::new(ROOT).join(relative)
 }

@@ -348,9 +348,9 @@ fn messages_sent_back_to_a_slave_escape_to_another_master() {
         };
         shown(&response).0
     };
-    assert_eq!(send_back("0", "dead: false", Ok(())), 0);
-    assert_eq!(send_back("-1", "dead: true", Ok(())), 0);
-    assert_eq!(send_back("0", "dead: false", Err("none")), 1);
+    assert_eq!(send_back("0", "is_dead_letter: false", Ok(())), 0);
+    assert_eq!(send_back("-1", "is_dead_letter: true", Ok(())), 0);
+    assert_eq!(send_back("0", "is_dead_letter: false", Err("none")), 1);
     let id = bench.send(command(CONSUMER_SEND_MSG_BACK, &[("offset", "0"), ("group", "g"), ("delayLevel", "-1")], ""));
     let escape = take_actions(&mut bench).pop().unwrap();
     assert!(escape.starts_with("escape %DLQ%g 0 of 1 x1 KEYS k "), "{escape}");

@@ -1,4 +1,4 @@
-//! Each way in which a request can be wrong has its code.
+//! Status codes of the Proxy for each kind of invalid request.
 
 use mqcontainer::proxy::api::*;
 
@@ -187,7 +187,7 @@ async fn unknown_fields_and_enum_values_are_ignored() {
     let client = cluster.client("c").await;
     let newer = message_with("m", |system| (system.message_type, system.body_encoding) = (99, 99));
     let mut frame = mqcontainer::proxy::grpc::frames::encode_frame(&SendMessageRequest { messages: vec![newer] });
-    // Field 15 with the value 1, and the frame's length.
+    // Append the unknown field 15 with the value 1, and adjust the frame's length.
     frame.extend([15 << 3, 1]);
     frame[4] += 2;
     let mut call = client.open("SendMessage").await;

@@ -1,4 +1,4 @@
-//! A gRPC client of RocketMQ on bare HTTP/2.
+//! A minimal RocketMQ gRPC client, written directly on HTTP/2.
 
 use std::net::SocketAddr;
 
@@ -16,20 +16,20 @@ use tokio::time::timeout;
 use super::{GROUP, TOPIC};
 use crate::support::DEADLINE;
 
-/// An invisible time that no test outlasts.
+/// One hour in milliseconds, used as an invisible time that never expires during a test.
 pub const HOUR: i64 = 3_600_000;
 
-/// One connection, which breaks when this is dropped.
+/// A connection to the Proxy. Dropping it aborts the connection.
 pub struct Client {
     pub address: SocketAddr,
-    /// The header `grpc-timeout`.
+    /// The value of the `grpc-timeout` header that is sent with each call.
     pub deadline: &'static str,
     pub connection: JoinHandle<Result<(), h2::Error>>,
     id: String,
     requests: SendRequest<Bytes>,
 }
 
-/// One call, which is cancelled when this is dropped.
+/// A gRPC call in progress. Dropping it cancels the call.
 pub struct Call {
     request_body: h2::SendStream<Bytes>,
     pending_response: ResponseFuture,
@@ -50,7 +50,8 @@ impl Client {
         Client { address, deadline: "60S", connection: tokio::spawn(connection), id: id.to_owned(), requests }
     }
 
-    /// A method of RocketMQ by its name, any other by its path.
+    /// Opens a call. `method` is either the name of a method of RocketMQ's `MessagingService` or a full
+    /// `service/method` path.
     pub async fn open(&self, method: &str) -> Call {
         let service = if method.contains('/') { "" } else { "apache.rocketmq.v2.MessagingService/" };
         let head = http::Request::post(format!("http://{}/{service}{method}", self.address))
@@ -76,7 +77,8 @@ impl Client {
         response.unwrap()
     }
 
-    /// Every unary response has its status in the same field.
+    /// Makes a unary call and returns its status code. Every unary response has its status in the same field, so any of
+    /// them can be decoded as a `HeartbeatResponse`.
     pub async fn call_for_code(&self, method: &str, request: &impl prost::Message) -> Code {
         self.call::<HeartbeatResponse>(method, request).await.status.unwrap().code()
     }
@@ -92,7 +94,7 @@ impl Client {
         self.start("ReceiveMessage", request).await.read_messages().await
     }
 
-    /// Polls until a message comes.
+    /// Polls until a message arrives, and returns it.
     pub async fn next_message(&self, request: &ReceiveMessageRequest) -> Message {
         let polling = async {
             loop {
@@ -105,7 +107,7 @@ impl Client {
         timeout(DEADLINE, polling).await.unwrap()
     }
 
-    /// Whether no message comes for so long.
+    /// Returns whether a long poll of `millis` milliseconds ends without a message.
     pub async fn finds_nothing(&self, millis: i64) -> bool {
         let request =
             ReceiveMessageRequest { long_polling_timeout: Some(Duration::from_millis(millis)), ..simple_poll(HOUR) };
@@ -118,7 +120,7 @@ impl Client {
         self.call_for_code("AckMessage", &request).await
     }
 
-    /// Opens the telemetry, and returns it with the settings that come back.
+    /// Opens a telemetry stream and sends `settings`. Returns the stream and the settings that the Proxy responds with.
     pub async fn open_telemetry(&self, settings: Settings) -> (Call, Option<Settings>) {
         let mut telemetry = self.open("Telemetry").await;
         telemetry.send_command(Command::Settings(settings));
@@ -137,7 +139,7 @@ impl Drop for Client {
 }
 
 impl Call {
-    /// Whether it arrives shows in the response.
+    /// Writes bytes to the request body. A write error is ignored, because the response reveals it.
     pub fn write(&mut self, bytes: Vec<u8>, is_last: bool) {
         drop(self.request_body.send_data(bytes.into(), is_last));
     }
@@ -164,7 +166,7 @@ impl Call {
         }
     }
 
-    /// gRPC's own, when all responses are read.
+    /// Returns the call's `grpc-status`. All response messages must have been read first.
     pub async fn status(&mut self) -> String {
         let response = self.response().await;
         let status = match response.headers().get("grpc-status") {
@@ -175,13 +177,13 @@ impl Call {
         status.to_str().unwrap().to_owned()
     }
 
-    /// gRPC's own message for a call that has failed, still percent-encoded.
+    /// Returns the `grpc-message` trailer of a failed call, still percent-encoded.
     pub async fn error_message(&mut self) -> String {
         let trailers = timeout(DEADLINE, self.response().await.body_mut().trailers()).await.unwrap().unwrap().unwrap();
         trailers["grpc-message"].to_str().unwrap().to_owned()
     }
 
-    /// The responses to ReceiveMessage, which must come in their order.
+    /// Reads the response stream of `ReceiveMessage`. Panics unless the order is status, messages, delivery timestamp.
     pub async fn read_messages(&mut self) -> (Code, Vec<Message>) {
         let (mut code, mut messages) = (None, Vec::new());
         loop {
@@ -208,7 +210,7 @@ pub fn now() -> Millis {
     Millis(SystemClock::new().now_millis())
 }
 
-/// A message whose id is its body.
+/// Builds a message that uses `body` as both its body and its message id.
 pub fn message(body: &str) -> Message {
     message_with(body, |_| ())
 }
@@ -228,7 +230,7 @@ pub fn system_properties(message: &Message) -> &SystemProperties {
     message.system_properties.as_ref().unwrap()
 }
 
-/// A simple consumer's poll for one message.
+/// Builds a simple consumer's request for one message.
 pub fn simple_poll(invisible_millis: i64) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         auto_renew: false,
@@ -237,7 +239,7 @@ pub fn simple_poll(invisible_millis: i64) -> ReceiveMessageRequest {
     }
 }
 
-/// A push consumer's.
+/// Builds a push consumer's request for one message.
 pub fn push_poll() -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         group: Some(GROUP.into()),

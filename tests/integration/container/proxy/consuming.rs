@@ -1,4 +1,4 @@
-//! Messages on their way out: filters, retries, order, dead letters.
+//! Consuming through the Proxy: filters, retries, ordering and dead letters.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ async fn filters_are_exact() {
     let cluster = Cluster::start(1, "enablePropertyFilter = true", "").await;
     cluster.create_topic(TOPIC, "NORMAL", 1, 6).await;
     let client = cluster.client("c").await;
-    // Aa and BB have one hash.
+    // The tags `Aa` and `BB` have the same hash code.
     for (size, tag) in ["x", "Aa", "BB", "small", "large"].into_iter().enumerate() {
         let user_properties = [("size".to_owned(), size.to_string())].into();
         client.send(Message { user_properties, ..message_with(tag, |system| system.tag = Some(tag.into())) }).await;
@@ -188,11 +188,13 @@ async fn a_poll_ends_by_its_deadline() {
 
 #[tokio::test]
 async fn an_await_time_below_the_minimum_works() {
-    let keys = "grpcClientConsumerMinLongPollingTimeoutMillis = \"1h\"\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"";
+    let keys = "grpcClientConsumerMinLongPollingTimeoutMillis = \"1h\"\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \
+         \"1h\"";
     let cluster = Cluster::start(1, "", keys).await;
     cluster.create_topic(TOPIC, "NORMAL", 1, 6).await;
     let mut client = cluster.client("c").await;
-    // Beyond the test's own deadline, so a poll that waited for all of it would fail the test.
+    // This call deadline is longer than the test's own, so a poll that waited until the call deadline would fail the
+    // test.
     client.deadline = "30M";
     for millis in [0, 100] {
         assert!(client.finds_nothing(millis).await, "{millis} ms");

@@ -1,11 +1,11 @@
-//! Error messages start with the text that Java's Proxy 5.5.0 has for the same request.
+//! Error messages of the Proxy. Each must start with the text that the Java Proxy 5.5.0 returns for the same request.
 
 use mqcontainer::proxy::api::*;
 
 use super::client::*;
 use super::*;
 
-/// In the tables, `!` stands for this.
+/// The prefix that a leading `!` stands for in the expected texts below.
 const PROXY_EXCEPTION_PREFIX: &str = "org.apache.rocketmq.proxy.common.ProxyException: ";
 
 #[track_caller]
@@ -16,7 +16,8 @@ fn assert_text(message: &str, java_text: &str) {
     assert!(explanation.is_some_and(|text| !text.is_empty()), "{message:?} should be {java_text:?} and an explanation");
 }
 
-/// Every first response has its status in the same field.
+/// Returns the status message of a call's first response. Every response type has its status in the same field, so any
+/// of them can be decoded as a `HeartbeatResponse`.
 async fn status_message(client: &Client, method: &str, request: &impl prost::Message) -> String {
     client.start(method, request).await.next::<HeartbeatResponse>().await.unwrap().status.unwrap().message
 }
@@ -94,7 +95,8 @@ async fn receive_errors_match_java() {
     cluster.create_topic("write-only", "NORMAL", 1, 2).await;
     cluster.create_group(serde_json::json!({})).await;
     let mut client = cluster.client("c").await;
-    // Aa and BB have one hash, so only the Proxy tells them apart.
+    // The tags `Aa` and `BB` have the same hash code, so the broker's filter passes both and only the Proxy can
+    // distinguish them.
     client.send(message_with("m", |system| system.tag = Some("Aa".into()))).await;
     let long_group = "g".repeat(121);
     #[rustfmt::skip]

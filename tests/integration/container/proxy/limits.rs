@@ -1,4 +1,4 @@
-//! What one client can take, and what that leaves to the others.
+//! Resource limits of the Proxy, which keep one client from starving the others.
 
 use mqcontainer::proxy::api::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -21,7 +21,8 @@ async fn consecutive_pings_are_all_acknowledged() {
     }
 }
 
-/// The frame after the pings is never completed, as in a slow upload, so a postponed ping would never be answered.
+/// The frame after the pings is never completed, as in a slow upload. A Proxy that postponed the pings until the end of
+/// that frame would never acknowledge them.
 #[tokio::test]
 async fn pings_are_acknowledged_during_an_upload() {
     const SETTINGS: u8 = 4;
@@ -49,7 +50,12 @@ async fn pings_are_acknowledged_during_an_upload() {
 
 #[tokio::test]
 async fn long_polls_are_limited_and_do_not_block_acks() {
-    let cluster = Cluster::with_topic("NORMAL", "grpcMaxConcurrentCallsPerConnection = 4\nlimits.long_polls = 3\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"").await;
+    let cluster = Cluster::with_topic(
+        "NORMAL",
+        "grpcMaxConcurrentCallsPerConnection = 4\nlimits.long_polls = \
+         3\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"",
+    )
+    .await;
     let (mut greedy, other) = (cluster.client("greedy").await, cluster.client("other").await);
     greedy.deadline = "1H";
     greedy.send(message("m")).await;
@@ -91,7 +97,10 @@ async fn a_client_that_stops_reading_neither_blocks_others_nor_keeps_messages() 
     let (stuck, other) = (cluster.client("stuck").await, cluster.client("other").await);
     other.send(large_message("unread")).await;
     let _unread = stuck.start("ReceiveMessage", &simple_poll(HOUR)).await;
-    until("a response waits", || async { cluster.metric(&[HELD_BYTES_METRIC, "response"]).await > 0.0 }).await;
+    until("the Proxy holds an unread response", || async {
+        cluster.metric(&[HELD_BYTES_METRIC, "response"]).await > 0.0
+    })
+    .await;
     other.send(large_message("no-room")).await;
     assert_eq!(stuck.receive(&simple_poll(HOUR)).await.0, Code::TooManyRequests);
     assert_eq!(system_properties(&other.next_message(&simple_poll(HOUR)).await).message_id, "no-room");
@@ -121,7 +130,7 @@ async fn an_idle_connection_is_closed_unless_it_has_a_stream() {
     let _telemetry = listening.open_telemetry(producer_settings()).await;
     for _ in 0..4 {
         let idle = cluster.client("idle").await;
-        until("it is closed", || async { idle.connection.is_finished() }).await;
+        until("the idle connection is closed", || async { idle.connection.is_finished() }).await;
     }
     listening.send(message("m")).await;
 }

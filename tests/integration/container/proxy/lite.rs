@@ -1,4 +1,4 @@
-//! Lite topics, beside the broker and before it.
+//! Lite topics through a Proxy in the broker's process and through a remote Proxy.
 
 use mqcontainer::proxy::api::*;
 
@@ -63,7 +63,7 @@ async fn a_lite_topic_goes_to_its_subscriber_until_another_takes_it() {
         telemetry.next_command().await,
         Some(telemetry_command::Command::NotifyUnsubscribeLiteCommand(unsubscribed))
     );
-    // Its subscription is the broker's, whichever Proxy it comes through.
+    // The broker holds the subscription, so the consumer keeps it when it switches to another Proxy.
     remote.stop().await;
     assert_eq!(cluster.client("second").await.next_message(&simple_poll(HOUR)).await.body, "bye");
 }

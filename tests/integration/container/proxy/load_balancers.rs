@@ -1,5 +1,5 @@
-//! Push consumers whose calls take different connections and Proxies, also through nginx and HAProxy with the
-//! configurations of the manual.
+//! Push consumers whose calls are spread over several connections and Proxies, including by nginx and HAProxy with the
+//! configurations from the manual.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -15,29 +15,30 @@ use crate::support::skip;
 
 const MANUAL: &str = include_str!("../../../../docs/deployment/load-balancers.md");
 
-/// A message is hidden for 4 s at a time, and a Proxy misses a client after 3 s without a call.
+/// Proxy settings under which a message is invisible for 4 s at a time and a client expires after 3 s without a call.
 const SHORT_TIMEOUTS: &str = "defaultInvisibleTimeMills = \"4s\"\nchannelExpiredTimeout = \"3s\"\n";
 
-/// Longer than it takes a Proxy with those times to lose a message in either way.
+/// The simulated processing time. It exceeds both timeouts in `SHORT_TIMEOUTS`, so a Proxy that wrongly let either one
+/// expire would redeliver the message.
 const WORK_MILLIS: i64 = 8_000;
 
-/// A load balancer, which is stopped when this is dropped.
+/// A load balancer process. Dropping this value stops it.
 struct Balancer {
     process: Child,
     address: SocketAddr,
     _dir: TempDir,
 }
 
-/// What a test changes in the manual's configuration, besides addresses and paths.
+/// The change that a test makes to the manual's configuration, apart from addresses and paths.
 #[derive(Clone, Copy, PartialEq)]
 enum Variant {
     AsInTheManual,
-    /// Without the lines that keep a client at one Proxy and reuse connections.
+    /// Omits the lines that pin a client to one Proxy and that reuse connections.
     RoundRobin,
 }
 
 impl Balancer {
-    /// None if the program is not installed.
+    /// Starts the load balancer `name` in front of `proxies`. Returns `None` if the program is not installed.
     async fn start(name: &str, variant: Variant, proxies: [SocketAddr; 2]) -> Option<Balancer> {
         let program = find_program(name)?;
         let (dir, address) = (tempfile::tempdir().unwrap(), SocketAddr::from(([127, 0, 0, 1], free_port())));
@@ -50,7 +51,7 @@ impl Balancer {
         }
         let mut command = Program::new(program);
         if name == "nginx" {
-            // Debian's build has these paths below /var, where only root may write.
+            // Debian's build puts these temporary paths under `/var`, where only root may write.
             let paths =
                 ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};"));
             text = text.replace("http {", &format!("http {{ access_log off; {}", paths.concat()));
@@ -83,7 +84,7 @@ fn find_program(name: &str) -> Option<PathBuf> {
     program
 }
 
-/// The manual's code block for that program.
+/// Returns the configuration of the program `name` from its code block in the manual, adapted to `variant`.
 fn documented_config(name: &str, variant: Variant) -> String {
     let (_, rest) = MANUAL.split_once(&format!("```{name}\n")).unwrap();
     let is_affinity = |line: &str| ["hash", "balance ", "keepalive "].iter().any(|word| line.trim().starts_with(word));
@@ -91,7 +92,7 @@ fn documented_config(name: &str, variant: Variant) -> String {
     lines.filter(|line| variant == Variant::AsInTheManual || !is_affinity(line)).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Sends heartbeats through `worker` for [`WORK_MILLIS`], while `rival` must get no message.
+/// Sends heartbeats through `worker` for [`WORK_MILLIS`] and asserts that `competitor` receives no message meanwhile.
 async fn simulate_processing(worker: &Client, competitor: &Client) {
     let heartbeats = async {
         loop {
@@ -100,7 +101,7 @@ async fn simulate_processing(worker: &Client, competitor: &Client) {
         }
     };
     tokio::select! {
-        is_hidden = competitor.finds_nothing(WORK_MILLIS) => assert!(is_hidden, "a live consumer has lost its message"),
+        is_hidden = competitor.finds_nothing(WORK_MILLIS) => assert!(is_hidden, "a message was redelivered although its consumer is alive"),
         () = heartbeats => {}
     }
 }
@@ -114,7 +115,7 @@ async fn consume_behind(name: &str, variant: Variant) {
     let (telemetry, settings) = worker.open_telemetry(consumer_settings(ClientType::PushConsumer)).await;
     assert!(settings.is_some());
     cluster.until_routed(&format!("%RETRY%{GROUP}")).await;
-    // Above nginx's default limit for a request.
+    // This body exceeds nginx's default limit for a request.
     worker.send(Message { body: vec![7; 2 << 20].into(), ..message("finished") }).await;
     let finished = worker.next_message(&push_poll()).await;
     assert_eq!(finished.body.len(), 2 << 20);
@@ -141,13 +142,15 @@ async fn a_live_consumer_keeps_its_messages_behind_haproxy() {
     tokio::join!(consume_behind("haproxy", Variant::AsInTheManual), consume_behind("haproxy", Variant::RoundRobin));
 }
 
-/// The worst that a balancer can do: one Proxy gets a single poll on a connection of its own, another only heartbeats.
+/// This is the worst case behind a load balancer: one Proxy receives a single poll on a short-lived connection, and
+/// another Proxy receives only the heartbeats.
 #[tokio::test]
 async fn heartbeats_at_another_proxy_keep_a_message_invisible_until_they_stop() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let (first, second) = (cluster.start_proxy(SHORT_TIMEOUTS).await, cluster.start_proxy(SHORT_TIMEOUTS).await);
     let competitor = cluster.client("rival").await;
-    // The second Proxy finds the group's brokers by its retry topic, which the short times leave no room to wait for.
+    // The second Proxy finds the group's brokers through the route of its retry topic. The timeouts are too short to
+    // wait for that route later, so the topic is created first.
     let _telemetry = competitor.open_telemetry(consumer_settings(ClientType::PushConsumer)).await;
     cluster.until_routed(&format!("%RETRY%{GROUP}")).await;
     competitor.send(message("slow")).await;

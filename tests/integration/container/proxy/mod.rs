@@ -1,4 +1,5 @@
-//! The Proxy as a gRPC client sees it, with a client that can also do what stock ones never would. Those are in `tests/interop`.
+//! Tests of the Proxy from a gRPC client's point of view. The test client can also send requests that the official
+//! clients never would. Tests with the official clients are in `tests/interop`.
 
 mod bad_input;
 mod client;
@@ -23,15 +24,15 @@ use serde_json::Value;
 use crate::support::{Peer, Running, broker_table, free_port, until};
 use client::Client;
 
-/// The topic and the group of every test.
+/// The topic that all Proxy tests use. `GROUP` is their consumer group.
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
 
-/// Tests choose how long they wait.
+/// Lowers the Proxy's minimum polling and invisible times, so that tests can choose short waits.
 const NO_MINIMUM_TIMEOUTS: &str =
     "grpcClientConsumerMinLongPollingTimeoutMillis = 0\nminInvisibleTimeMillsForRecv = 100\n";
 
-/// Brokers `b0`, `b1`, ... with a NameServer and a Proxy beside them.
+/// A container with the brokers `b0`, `b1` and so on, a NameServer and a Proxy.
 struct Cluster {
     running: Running,
     brokers: Vec<String>,
@@ -39,7 +40,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// One broker with one queue of [`TOPIC`].
+    /// Starts a cluster with one broker, on which [`TOPIC`] has one queue and the message type `kind`.
     async fn with_topic(kind: &str, proxy_keys: &str) -> Cluster {
         let cluster = Cluster::start(1, "", &format!("{NO_MINIMUM_TIMEOUTS}{proxy_keys}")).await;
         cluster.create_topic(TOPIC, kind, 1, 6).await;
@@ -54,7 +55,7 @@ impl Cluster {
         Cluster { running, brokers: ports.iter().map(|port| format!("127.0.0.1:{port}")).collect(), admin: Peer::new() }
     }
 
-    /// Another Proxy, which reaches the brokers over sockets.
+    /// Starts an additional Proxy in its own container. It reaches the brokers over sockets.
     async fn start_proxy(&self, keys: &str) -> Container {
         let keys = format!("namesrvAddr = \"{}\"\n{NO_MINIMUM_TIMEOUTS}{keys}", self.running.namesrv);
         Container::launch(Configuration::from_text(&proxy_table(&keys)).unwrap()).await.unwrap()
@@ -71,10 +72,13 @@ impl Cluster {
 
     async fn until_routed(&self, topic: &str) {
         let route = || self.admin.route(&self.running.namesrv, topic);
-        until("a route", || async { route().await.is_ok_and(|masters| masters.len() == self.brokers.len()) }).await;
+        until("the topic's route lists every broker", || async {
+            route().await.is_ok_and(|masters| masters.len() == self.brokers.len())
+        })
+        .await;
     }
 
-    /// Gives [`GROUP`] these settings.
+    /// Creates or updates [`GROUP`] on all brokers with the given settings.
     async fn create_group(&self, mut settings: Value) {
         settings["groupName"] = GROUP.into();
         let body = settings.to_string().into_bytes().into();
@@ -92,7 +96,7 @@ impl Cluster {
         }
     }
 
-    /// The body of the first broker's answer.
+    /// Sends a request to the first broker and returns the response body as text.
     async fn query_first_broker(&self, code: i32, fields: &[(&str, &str)]) -> String {
         let mut command = Command { code, ..Command::default() };
         fields.iter().for_each(|(name, value)| command.ext.set(name, value));
@@ -100,7 +104,7 @@ impl Cluster {
         String::from_utf8_lossy(&response.body.to_bytes()).into_owned()
     }
 
-    /// The sum of the series whose lines have all these parts.
+    /// Returns the sum of all series whose line in `/metrics` contains every one of `parts`.
     async fn metric(&self, parts: &[&str]) -> f64 {
         let (_, metrics) = self.running.page("/metrics").await.unwrap();
         let lines =

@@ -1,4 +1,4 @@
-//! What the Proxy reads by itself, on generated input.
+//! The Proxy's own parsers (gRPC frames, HTTP/2 headers, receipt handles and ids), tested mostly on generated input.
 
 use std::time::Duration;
 
@@ -10,17 +10,19 @@ use mqcontainer::proxy::{Receipt, TransactionId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// Fields of HPACK, and whether each has to reach `h2`.
+/// HPACK-encoded header fields, each with a flag that says whether the header filter must pass it on to `h2`.
 const FIELDS: &[(&[u8], bool)] = &[
     (b"\x83", true),
     (b"\x3f\xe1\x1f", true),
     (b"\x04\x01/", true),
     (b"\x00\x05:path\x01/", true),
-    // Those that are read, with a value that is no word, is in Huffman's code, or enters the table.
+    // Headers that the Proxy normally extracts itself. It leaves these to `h2`, because the value is not a plain word,
+    // the value is Huffman-coded, or the field is added to the dynamic table.
     (b"\x00\x0ex-mq-client-id\x02c\n", true),
     (b"\x10\x0cgrpc-timeout\x8211", true),
     (b"\x40\x0dx-mq-language\x02GO", true),
-    // One that enters the table, one with a name from there, and a name in Huffman's code.
+    // A field that is added to the dynamic table, a field whose name is in that table, and a field with a Huffman-coded
+    // name.
     (b"\x40\x02te\x01t", true),
     (b"\x0f\x2f\x01c", true),
     (b"\x00\x82\x49\x7f\x01t", true),
@@ -34,18 +36,23 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, 1], payload].concat()
 }
 
-/// What is left of these reads.
+/// Passes each socket read through the header filter and returns the bytes that remain.
 fn filtered_bytes<'b>(reads: impl IntoIterator<Item = &'b [u8]>) -> Vec<u8> {
     let mut mask = AuthorityMask::default();
     let reads = reads.into_iter().map(<[u8]>::to_vec).flat_map(|mut read| {
         let kept = mask.filter_headers(&mut read, &mut PendingMetadata::default());
-        assert_eq!(kept == 0, read.is_empty(), "nothing would be the end of the connection");
+        assert_eq!(
+            kept == 0,
+            read.is_empty(),
+            "a read that is filtered down to nothing would look like the end of the connection"
+        );
         read.into_iter().take(kept)
     });
     reads.collect()
 }
 
-/// The preface, headers of any bytes, the same as data, and headers with a priority that end with `authority` and one more field.
+/// Builds the bytes of a connection: the preface, a HEADERS frame and a DATA frame that both contain `noise`, and a
+/// HEADERS frame with a priority whose fields end with `authority` and one more field.
 fn connection_bytes(noise: &[u8], authority: &[&[u8]]) -> Vec<u8> {
     let before = b"\0\0\0\x01\x01\x3f\xe1\x1f\x83\x04\x01\x41\x40\x0a:authorize\x01a\x0f\x01\x01b";
     let fields = [&before[..], &authority.concat(), b"\x04\x01/"].concat();
@@ -58,7 +65,7 @@ fn an_authority_may_span_a_continuation_frame() {
     assert_eq!(filtered_bytes([&block(b"\x41\x84ab", b"cd\x83")[..]]), block(b"\x41\x04xx", b"xx\x83"));
 }
 
-/// The headers of a call on this stream, whose client has the stream's number for its id.
+/// Builds the HEADERS frame of a call on `stream`. The client id in it is the stream's number.
 fn headers_frame(stream: u8) -> Vec<u8> {
     let id = format!("\x00\x0ex-mq-client-id\x03{stream:03}");
     let mut head =
@@ -78,8 +85,12 @@ fn a_header_is_either_extracted_for_its_stream_or_left_in_place() {
         kept == 10
     };
     assert!(is_read(&mut heads, 1));
-    assert!(!is_read(&mut heads, 1), "trailers are no head");
-    assert_eq!((5..200).step_by(2).filter(|stream| is_read(&mut heads, *stream)).count(), 63, "no more wait");
+    assert!(!is_read(&mut heads, 1), "trailers must not be treated as request headers");
+    assert_eq!(
+        (5..200).step_by(2).filter(|stream| is_read(&mut heads, *stream)).count(),
+        63,
+        "the number of calls with pending metadata must be bounded"
+    );
     assert_eq!(heads.take(3), CallMetadata::default());
     let expected = CallMetadata {
         timeout: Some(Duration::from_secs(1)),
@@ -87,7 +98,7 @@ fn a_header_is_either_extracted_for_its_stream_or_left_in_place() {
         language: Some(language::GO),
     };
     assert_eq!(heads.take(7), expected);
-    assert_eq!(heads.take(5), CallMetadata::default(), "one that was refused is forgotten");
+    assert_eq!(heads.take(5), CallMetadata::default(), "the metadata of a refused stream must be discarded");
     assert_eq!(heads.take(199), CallMetadata::default());
     assert!(is_read(&mut heads, 201));
 }
@@ -133,7 +144,7 @@ proptest! {
         let long = [&b"\x00\x01a\x7f\x81\x01"[..], &[0; 256]].concat();
         let all: Vec<u8> = long.iter().chain(fields.iter().flat_map(|field| field.0)).copied().collect();
         let read: Vec<u8> = fields.iter().filter(|field| field.1).flat_map(|field| field.0).copied().collect();
-        // The last field goes on in a further frame, and data look like headers.
+        // The last field continues in a CONTINUATION frame, and the DATA frame's payload looks like a HEADERS frame.
         let call = |fields| {
             let headers = frame(1, flags, &[priority, fields, b"\x00\x02te\x02t"].concat());
             [headers, frame(9, 4, b"t"), frame(0, 0, &frame(1, 4, &all))].concat()

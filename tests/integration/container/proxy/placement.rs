@@ -1,16 +1,16 @@
-//! Message groups and lite topics keep their queues while a master is away.
+//! Queue placement of message groups and lite topics, which keep their queues while a master is offline.
 
 use mqcontainer::proxy::api::*;
 
 use super::client::*;
 use super::*;
 
-/// Enough keys for every queue of two brokers.
+/// The number of keys (message groups or lite topics), enough to cover every queue of two brokers.
 const KEYS: usize = 12;
 
 const NAMESPACE: &str = "PROXY_QUEUE_LAYOUT";
 
-/// A message of the topic type `kind` with that message group or lite topic.
+/// Builds a message for a topic of type `kind`, with `key` as its lite topic or message group.
 fn keyed_message(kind: &str, key: usize) -> Message {
     let name = Some(format!("key-{key}"));
     message_with("m", |system| match kind {
@@ -29,7 +29,8 @@ async fn send_to_all_keys(client: &Client, kind: &str) -> Vec<Code> {
     codes
 }
 
-/// Two brokers with the topic, and a client that has sent to every key. Returns when the NameServer has the layout.
+/// Starts two brokers with the topic and sends one message for every key. Returns once the NameServer has stored the
+/// topic's queue layout.
 async fn cluster_with_layout(kind: &str, proxy_keys: &str) -> (Cluster, Client) {
     let cluster = Cluster::start(2, "", proxy_keys).await;
     cluster.create_topic(TOPIC, kind, 2, 6).await;
@@ -93,21 +94,27 @@ async fn a_master_offline_past_the_timeout_counts_as_removed() {
     let (cluster, client) = cluster_with_layout("FIFO", "topics.broker_absence_timeout = 500").await;
     cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
     until_one_broker(&cluster, &client).await;
-    until("its keys have moved", || async { send_to_all_keys(&client, "FIFO").await == [Code::Ok; KEYS] }).await;
+    until("the keys of the removed broker are accepted again", || async {
+        send_to_all_keys(&client, "FIFO").await == [Code::Ok; KEYS]
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_broker_that_is_closed_for_writes_keeps_its_keys_until_the_topic_is_deleted_there() {
     let (cluster, client) = cluster_with_layout("FIFO", "").await;
     cluster.admin.call(&cluster.brokers[0], update_topic(TOPIC, "FIFO", 2, 4)).await.unwrap();
-    until("the route shows it", || async {
+    until("the route shows the broker as read-only", || async {
         let queues = client.call::<QueryRouteResponse>("QueryRoute", &route_request(TOPIC)).await.message_queues;
         queues[0].permission() == Permission::Read
     })
     .await;
     assert!(send_to_all_keys(&client, "FIFO").await.contains(&Code::InternalServerError));
     cluster.query_first_broker(request::DELETE_TOPIC_IN_BROKER, &[("topic", TOPIC)]).await;
-    until("its keys have moved", || async { send_to_all_keys(&client, "FIFO").await == [Code::Ok; KEYS] }).await;
+    until("the keys of the read-only broker are accepted again", || async {
+        send_to_all_keys(&client, "FIFO").await == [Code::Ok; KEYS]
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -116,7 +123,7 @@ async fn a_layout_is_deleted_with_its_topic() {
     let other_cluster_deletion =
         request_with(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", TOPIC), ("clusterName", "another")]);
     cluster.admin.call(&cluster.running.namesrv, other_cluster_deletion).await.unwrap();
-    assert!(stored_layout(&cluster).await.is_some(), "the topic still has its brokers");
+    assert!(stored_layout(&cluster).await.is_some(), "the layout must be kept while the topic still has brokers");
     delete_topic(&cluster).await;
     assert_eq!(stored_layout(&cluster).await, None);
 }
@@ -126,7 +133,7 @@ async fn a_topic_that_is_created_again_does_not_wait_for_its_former_brokers() {
     let (cluster, client) = cluster_with_layout("FIFO", "").await;
     let layout = stored_layout(&cluster).await.unwrap();
     delete_topic(&cluster).await;
-    // Java's NameServer keeps the entry.
+    // Restore the layout entry, because the Java NameServer keeps it when the topic is deleted.
     let entry = request_with(request::PUT_KV_CONFIG, &[("namespace", NAMESPACE), ("key", TOPIC), ("value", &layout)]);
     cluster.admin.call(&cluster.running.namesrv, entry).await.unwrap();
     cluster.admin.call(&cluster.brokers[1], update_topic(TOPIC, "FIFO", 3, 6)).await.unwrap();

@@ -1,4 +1,4 @@
-//! Every type of message on its way in.
+//! Sending each type of message through the Proxy.
 
 use mqcontainer::proxy::api::*;
 
@@ -10,7 +10,7 @@ async fn a_message_group_maps_to_the_same_queue_as_in_the_java_proxy() {
     let cluster = Cluster::start(2, "", "").await;
     cluster.create_topic(TOPIC, "FIFO", 4, 6).await;
     let client = cluster.client("c").await;
-    // Guava 32: Hashing.consistentHash(group.hashCode(), 8).
+    // The expected buckets were computed with Guava 32: `Hashing.consistentHash(group.hashCode(), 8)`.
     for (group, bucket) in [("order-1", 3), ("order-2", 2), ("order-3", 7), ("a", 0), ("订单", 7)] {
         client.send(message_with(group, |system| system.message_group = Some(group.into()))).await;
         let mut poll = simple_poll(HOUR);
@@ -61,7 +61,7 @@ async fn a_delayed_message_is_delivered_unless_it_is_recalled() {
     assert_eq!(client.call::<RecallMessageResponse>("RecallMessage", &recall).await.message_id, "recalled");
     client.send(delayed("kept")).await;
     let received = client.next_message(&push_poll()).await;
-    assert!(now() >= due.plus(-1_000), "earlier than timerPrecisionMs allows");
+    assert!(now() >= due.plus(-1_000), "the message was delivered earlier than timerPrecisionMs allows");
     assert_eq!(
         (&*system_properties(&received).message_id, system_properties(&received).delivery_timestamp),
         ("kept", Some(due.into()))
@@ -119,7 +119,7 @@ async fn an_orphaned_transaction_is_checked_with_another_producer() {
     let (mut telemetry, _) = other_producer.open_telemetry(producer_settings()).await;
     let Some(telemetry_command::Command::RecoverOrphanedTransactionCommand(check)) = telemetry.next_command().await
     else {
-        panic!("no check")
+        panic!("expected a transaction check-back")
     };
     assert_eq!(check.message.map(|asked| (asked.topic, asked.body)), Some((Some(TOPIC.into()), "orphan".into())));
     let mut commit = end_transaction_request("orphan", &check.transaction_id, TransactionResolution::Commit);

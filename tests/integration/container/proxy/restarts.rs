@@ -1,4 +1,4 @@
-//! Proxies and clients that go away.
+//! Behaviour when Proxies, brokers or clients stop or restart.
 
 use mqcontainer::proxy::api::*;
 
@@ -25,7 +25,10 @@ async fn a_consumer_continues_through_another_proxy_without_resending_settings()
 
     let client = cluster.client("c").await;
     assert_eq!(client.call_for_code("Heartbeat", &heartbeat()).await, Code::Ok);
-    assert!(client.finds_nothing(100).await, "the order holds, and the message is still the consumer's");
+    assert!(
+        client.finds_nothing(100).await,
+        "the held message must stay invisible and block the next message of its group"
+    );
     assert_eq!(client.ack(&held).await, Code::Ok);
     assert_eq!(client.next_message(&push_poll()).await.body, "next");
 }
@@ -42,7 +45,8 @@ async fn a_renewed_receipt_is_valid_at_another_proxy_and_unrenewed_messages_are_
     client.next_message(&push_poll()).await;
     assert!(via_other_proxy.finds_nothing(7_500).await);
     assert_eq!(via_other_proxy.ack(&slow).await, Code::Ok);
-    // No call has shown that the last message arrived, so it comes again although the consumer is alive.
+    // The consumer made no further call that would confirm it received the last message. That message is therefore
+    // redelivered although the consumer is alive.
     drop(client);
     assert_eq!(via_other_proxy.next_message(&push_poll()).await.body, "forgotten");
     assert!(via_other_proxy.finds_nothing(200).await);
@@ -118,7 +122,7 @@ async fn a_receipt_is_not_reported_invalid_while_its_broker_is_offline() {
     assert_eq!(client.ack(&received).await, Code::InternalServerError);
     std::fs::write(&conf, crate::support::java_conf("b0", free_port(), &cluster.running.file("b0"))).unwrap();
     cluster.admin.add_broker(admin, &conf).await.unwrap();
-    until("the ack counts", || async { client.ack(&received).await == Code::Ok }).await;
+    until("the ack succeeds", || async { client.ack(&received).await == Code::Ok }).await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! What a client learns when it starts: routes, assignments, settings.
+//! Routes, assignments and settings, which a client fetches when it starts.
 
 use mqcontainer::proxy::api::*;
 
@@ -52,7 +52,7 @@ async fn a_topic_is_auto_created_only_when_enabled() {
     assert_eq!(client.call_for_code("QueryRoute", &route_request(TOPIC)).await, Code::TopicNotFound);
     let creating = cluster.start_proxy("topics.auto_create = true").await;
     let newcomer = Client::connect(&creating, "c").await;
-    until("a new topic", || async { queues(&newcomer, None).await.len() == 4 }).await;
+    until("the topic is created with four queues", || async { queues(&newcomer, None).await.len() == 4 }).await;
     client.send(message("m")).await;
 }
 
@@ -88,7 +88,10 @@ async fn settings_and_assignments_come_from_the_group() {
         multiplier: 3.0,
     };
     let policy = RetryPolicy { max_attempts: 3, strategy: Some(retry_policy::Strategy::ExponentialBackoff(backoff)) };
-    until("the new settings", || async { fetch_settings().await == (true, vec![0, 1], policy.clone()) }).await;
+    until("the Proxy returns the new settings", || async {
+        fetch_settings().await == (true, vec![0, 1], policy.clone())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -100,11 +103,11 @@ async fn admin_tools_can_list_and_query_a_grpc_consumer() {
     let is_listed = || async {
         cluster.query_first_broker(request::GET_CONSUMER_CONNECTION_LIST, &fields).await.contains("worker-7")
     };
-    until("the broker knows it", is_listed).await;
+    until("the broker lists the consumer", is_listed).await;
     let (info, ()) = tokio::join!(cluster.query_first_broker(request::GET_CONSUMER_RUNNING_INFO, &fields), async {
         let Some(telemetry_command::Command::PrintThreadStackTraceCommand(asked)) = telemetry.next_command().await
         else {
-            panic!("not asked")
+            panic!("expected a request for the thread stack trace")
         };
         telemetry.send_command(telemetry_command::Command::ThreadStackTrace(ThreadStackTrace {
             nonce: asked.nonce,
@@ -113,5 +116,5 @@ async fn admin_tools_can_list_and_query_a_grpc_consumer() {
     });
     assert!(info.contains("at work") && info.contains(TOPIC), "{info}");
     drop(client);
-    until("the broker has forgotten it", || async { !is_listed().await }).await;
+    until("the broker no longer lists the consumer", || async { !is_listed().await }).await;
 }

@@ -1,4 +1,4 @@
-//! What any gRPC service has: health, reflection, metrics.
+//! Standard features of a gRPC server: health checks, reflection and metrics.
 
 use mqcontainer::proxy::api::*;
 
@@ -40,13 +40,13 @@ async fn reflection_has_every_service_with_its_imports() {
             call.next::<ServerReflectionResponse>().await.unwrap().message_response.unwrap()
         };
         let Answer::ListServicesResponse(list) = reflect(Question::ListServices(String::new())).await else {
-            panic!("no list")
+            panic!("expected a list of services")
         };
         let mut file_names = Vec::new();
         for service in list.service {
             let Answer::FileDescriptorResponse(files) = reflect(Question::FileContainingSymbol(service.name)).await
             else {
-                panic!("no file")
+                panic!("expected a file descriptor")
             };
             let paths = files.file_descriptor_proto.iter().flat_map(|file| fields(file, 1));
             file_names

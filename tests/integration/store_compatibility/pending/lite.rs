@@ -24,7 +24,7 @@ async fn send(client: &Peer, broker: &str, lite_topic: &str, body: &'static str)
     client.call(broker, send_command(TOPIC, Some(&properties), body.into())).await.map(drop)
 }
 
-/// Subscribes to just this lite topic, and pops from it.
+/// Subscribes to this lite topic only, and pops from it.
 async fn pop(client: &Peer, broker: &str, lite_topic: &str, max_msg_num: i32) -> Outcome<Command> {
     let subscription = json!({
         "action": "COMPLETE_ADD", "clientId": "gateway", "group": GROUP, "topic": TOPIC, "liteTopicSet": [lite_topic],

@@ -1,6 +1,6 @@
 //! Work that was pending when the stores were written: timers, half messages, popped messages and lite topics.
 //!
-//! Each kind also has finished work, which must stay finished. The body of a message says what happened to it.
+//! Each kind also has finished work, which must stay finished. The body of a message describes its state.
 
 mod lite;
 mod pops;
@@ -22,7 +22,7 @@ use crate::support::{Outcome, Peer, until};
 /// Timers and popped messages are due this long after they were written.
 const DAY_MILLIS: i64 = 86_400_000;
 
-/// What the clients of one broker held when it ended.
+/// The handles that the clients of one broker held when the broker stopped.
 #[derive(Deserialize, Serialize)]
 pub struct Handles {
     recall: String,
@@ -55,14 +55,14 @@ pub async fn wait_until_saved(store: &Path) {
     .await;
 }
 
-/// Nothing is delivered before its time, and the handles still work.
+/// Checks that nothing is delivered early, and that the old handles still work.
 pub async fn check_pending_and_use_handles(client: &Peer, broker: &str, handles: &Handles) -> Outcome<()> {
     timers::check_waiting_and_recall(client, broker, &handles.recall).await?;
     transactions::check_waiting_and_commit(client, broker, &handles.half_message).await?;
     pops::check_waiting_and_ack(client, broker, &handles.pop).await
 }
 
-/// All pending work is delivered, once, and no finished work comes back.
+/// Checks that all pending work is delivered exactly once, and that no finished work is delivered again.
 pub async fn check_delivered(client: &Peer, broker: &str, handles_used: HandlesUsed) -> Outcome<()> {
     timers::check_delivered(client, broker, handles_used).await?;
     transactions::check_delivered(client, broker, handles_used).await?;
@@ -77,7 +77,7 @@ async fn create_group(client: &Peer, broker: &str, group: &Value) -> Outcome<()>
     client.call(broker, command).await.map(drop)
 }
 
-/// The bodies in queue 0 of a topic, as soon as they include `wanted`.
+/// Waits until queue 0 of a topic contains all bodies in `wanted`, and returns the bodies in the queue.
 async fn wait_for_bodies(client: &Peer, broker: &str, topic: &str, wanted: &[&str]) -> Outcome<Vec<String>> {
     let bodies = || client.pull(broker, topic, QueueOffset(0));
     until(&format!("{topic} has {wanted:?}"), || async {

@@ -22,7 +22,7 @@ const ORDERED_TOPIC: &str = "ledger";
 struct Consumer<'a> {
     client: &'a Peer,
     broker: &'a str,
-    /// Only written into handles.
+    /// The broker name, which is used only to build receipt handles.
     broker_name: &'a str,
     topic: &'static str,
 }
@@ -66,7 +66,7 @@ impl Consumer<'_> {
         Ok(popped)
     }
 
-    /// Pops until it has `count` messages.
+    /// Pops until `count` messages have been received.
     async fn pop_exactly(&self, count: usize, invisible_time: i64) -> Outcome<Vec<PoppedMessage>> {
         let (mut popped, deadline) = (Vec::new(), Instant::now() + DEADLINE);
         loop {
@@ -131,12 +131,12 @@ fn bodies(popped: &[PoppedMessage]) -> Vec<&str> {
     popped.iter().map(|message| message.body.as_str()).collect()
 }
 
-/// Returns the handle of `in-flight-with-handle`.
+/// Creates popped messages in every state. Returns the receipt handle of the message `in-flight-with-handle`.
 pub async fn write(client: &Peer, broker: &str, broker_name: &str) -> Outcome<String> {
     create_group(client, broker, &json!({ "groupName": GROUP })).await?;
     client.call(broker, create_topic_command(TOPIC, "NORMAL", 1)).await?;
     let consumer = Consumer { client, broker, broker_name, topic: TOPIC };
-    // The acknowledged message lies behind one in flight, so the consumer offset cannot pass it.
+    // The acknowledged message follows one that is in flight, so the consumer offset cannot advance past it.
     let handle = consumer.send_and_pop("in-flight-with-handle", DAY_MILLIS).await?;
     consumer.ack(&consumer.send_and_pop("acknowledged", DAY_MILLIS).await?).await?;
     consumer.send_and_pop("in-flight", DAY_MILLIS).await?;

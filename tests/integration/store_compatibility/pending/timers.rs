@@ -1,4 +1,4 @@
-//! Timers that wait, and timers that were delivered or recalled.
+//! Timer messages that are pending, delivered or recalled.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -9,7 +9,7 @@ use crate::support::{Outcome, Peer, create_topic_command, send_command};
 
 const TOPIC: &str = "reminders";
 
-/// Returns the recall handle.
+/// Sends a timer message and returns its recall handle.
 async fn send(client: &Peer, broker: &str, body: &'static str, delay_millis: i64) -> Outcome<String> {
     let properties = format!("TIMER_DELAY_MS\u{1}{delay_millis}\u{2}UNIQ_KEY\u{1}{body}\u{2}");
     let response = client.call(broker, send_command(TOPIC, Some(&properties), body.into())).await?;
@@ -22,8 +22,8 @@ async fn recall(client: &Peer, broker: &str, recall_handle: &str) -> Outcome<()>
     client.call(broker, command).await.map(drop)
 }
 
-/// Sends a timer that is due in a second, and returns the topic's bodies when it has arrived. The wheel has then caught
-/// up, so a timer that is delivered by mistake is among them.
+/// Sends a marker timer that is due in a second, and returns the topic's bodies once it has arrived. The timer wheel
+/// has then caught up, so any timer that was delivered by mistake is among them.
 async fn bodies_after_marker(
     client: &Peer,
     broker: &str,
@@ -34,7 +34,7 @@ async fn bodies_after_marker(
     wait_for_bodies(client, broker, TOPIC, &[wanted, &[marker]].concat()).await
 }
 
-/// Returns the handle of `recallable`.
+/// Creates timer messages in every state. Returns the recall handle of the message `recallable`.
 pub async fn write(client: &Peer, broker: &str) -> Outcome<String> {
     client.call(broker, create_topic_command(TOPIC, "DELAY", 1)).await?;
     recall(client, broker, &send(client, broker, "recalled", DAY_MILLIS).await?).await?;

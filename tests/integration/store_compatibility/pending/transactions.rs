@@ -19,7 +19,7 @@ use crate::support::{DEADLINE, Outcome, Peer, create_topic_command, send_command
 
 const TOPIC: &str = "payments";
 
-/// What a producer needs to end a transaction.
+/// The data that a producer needs to commit or roll back a transaction.
 #[derive(Deserialize, Serialize)]
 pub struct HalfMessage {
     id: String,
@@ -70,10 +70,11 @@ impl Service for Committer {
     fn closed(&self, _: &Connection) {}
 }
 
-/// Returns `open-with-handle`.
+/// Creates half messages in every state. Returns the half message `open-with-handle`.
 pub async fn write(client: &Peer, broker: &str) -> Outcome<HalfMessage> {
     client.call(broker, create_topic_command(TOPIC, "TRANSACTION", 1)).await?;
-    // The finished ones lie between the open ones, so the offset of the half topic cannot pass them.
+    // The finished transactions lie between the open ones, so the consumer offset of the half topic cannot advance past
+    // them.
     let handle = HalfMessage::send(client, broker, "open-with-handle").await?;
     for (id, decision) in [("committed", TRANSACTION_COMMIT), ("rolled-back", TRANSACTION_ROLLBACK)] {
         client.call(broker, HalfMessage::send(client, broker, id).await?.end(decision)).await?;

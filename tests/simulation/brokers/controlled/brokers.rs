@@ -1,4 +1,4 @@
-//! The shell of a broker.
+//! Simulated broker process: runs the broker's state machine and executes its actions.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,13 +26,13 @@ use crate::disk::{Crash, SimDisk, SimRng};
 
 pub struct Broker {
     pub group: usize,
-    /// Its number in the group.
+    /// Index of the broker within its group.
     pub index_in_group: usize,
     pub config: Arc<config::Broker>,
     pub disk: SimDisk,
-    /// No job ends before then.
+    /// Time until which the disk hangs. No disk job completes earlier.
     pub hangs_until: i64,
-    /// What was not synced may be gone at its next start.
+    /// Whether data that was not fsynced may be missing at the next start.
     pub may_have_lost_data: bool,
     pub running: Option<RunningBroker>,
 }
@@ -65,7 +65,7 @@ impl Broker {
             crate::brokers::lite::CONFIG_LINES
         );
         let mut config = parse_config(&text).brokers.remove(0);
-        // Small files, so that a run crosses several.
+        // Use small files, so that a run spans several of them.
         (config.store.commit_log_file_bytes, config.store.consume_queue_file_bytes) = (16 << 10, 20 * 64);
         (config.store.index.hash_slots, config.store.index.entries) = (100, 400);
         let new_broker = |(group, index_in_group): (usize, usize)| {
@@ -84,12 +84,12 @@ impl Broker {
     }
 }
 
-/// What a turn leaves to the world.
+/// Actions and jobs that a turn produces for the simulator to execute.
 #[derive(Default)]
 struct TurnEffects {
     actions: Vec<Action>,
     jobs: Vec<Job>,
-    /// What must be on disk before the tables of this turn.
+    /// Hooks that must write to disk before the metadata tables of this turn are persisted.
     before_persist: Vec<PrePersistHook>,
 }
 
@@ -158,7 +158,7 @@ impl World {
         let (failure, deadline) = (machine.take_failure(), machine.next_deadline());
         self.check_invariants(broker);
         for before in effects.before_persist {
-            // It writes only after the deletion of a topic, and disks do not fail in the worlds that have those.
+            // The hook writes only after a topic deletion, and disks do not fail in the simulations that delete topics.
             before(&self.brokers[broker].disk).unwrap();
         }
         effects.actions.into_iter().for_each(|action| self.execute_action(broker, action));
@@ -166,11 +166,14 @@ impl World {
             self.run_disk_job(broker, move |disk| Input::Job(job.run(disk)));
         }
         if let Some(reason) = failure {
-            assert!(self.brokers[broker].disk.error_count() > 0, "broker {broker} fails with a good disk: {reason}");
-            self.record_coverage("lives ended by their disk");
+            assert!(
+                self.brokers[broker].disk.error_count() > 0,
+                "broker {broker} failed although its disk had no error: {reason}"
+            );
+            self.record_coverage("exits caused by disk errors");
             self.crash_process(broker, Crash::Process);
         } else if self.running_broker(broker).replica().is_ready_to_stop() {
-            self.record_coverage("stops in order");
+            self.record_coverage("graceful shutdowns");
             self.crash_process(broker, Crash::Process);
         } else {
             self.wake_at(broker, deadline);
@@ -182,7 +185,9 @@ impl World {
         let config = Arc::clone(&self.brokers[broker].config);
         match action {
             Action::Reply { to, response } => {
-                self.running_broker(broker).replies.remove(&to).expect("one answer")(self, response)
+                self.running_broker(broker).replies.remove(&to).expect("a request gets only one response")(
+                    self, response,
+                )
             }
             Action::CallMember { address, command, timeout_millis, then } => {
                 self.call_member(broker, (&address, command, timeout_millis.cast_signed()), then);
@@ -216,7 +221,7 @@ impl World {
 
     fn call_member(&mut self, broker: usize, (address, mut command, timeout): (&str, Command, i64), then: AfterCall) {
         let on_result = move |world: &mut World, response: Option<Command>| {
-            let response = response.ok_or_else(|| "no answer".to_owned());
+            let response = response.ok_or_else(|| "no response".to_owned());
             world.push_broker_input(broker, Input::Event(Event::CallCompleted { then, response }));
         };
         match self.tamper(address, &mut command) {
@@ -238,7 +243,7 @@ impl World {
         });
     }
 
-    /// What the I/O pool does. The power may fail in the midst of it, most of all while a log is cut back.
+    /// Simulates a job on the I/O pool. The power may fail during the job, most likely during a log truncation.
     fn run_disk_job(&mut self, broker: usize, work: impl FnOnce(&SimDisk) -> Input + 'static) {
         let latency =
             (self.brokers[broker].hangs_until - self.now).max(1) + self.random_below(self.scenario.write_millis);
@@ -247,7 +252,11 @@ impl World {
                 (world.brokers[broker].disk.clone(), world.running_broker(broker).links.is_truncating());
             if world.is_fault_phase() && world.random_below(if is_truncating { 5 } else { 1_000 }) == 0 {
                 disk.crash_after_changes(world.rng.below(6), |disk| drop(work(disk)));
-                world.record_coverage(if is_truncating { "crashes within a cut" } else { "crashes within a job" });
+                world.record_coverage(if is_truncating {
+                    "crashes during log truncation"
+                } else {
+                    "crashes during a disk job"
+                });
                 return world.crash_process(broker, Crash::Power);
             }
             world.push_broker_input(broker, work(&disk));

@@ -1,4 +1,4 @@
-//! Mistakes that the invariants must notice, planted where the world drives the product.
+//! Injected bugs that the invariants must detect. They are injected where the simulator drives the product.
 
 use mqcontainer::protocol::body::controller::SyncStateSet;
 use mqcontainer::protocol::codes::request;
@@ -10,24 +10,24 @@ use super::World;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A replica that has lost its power does not say so.
+    /// A replica does not report its suspected log loss after a power failure.
     HideLogLoss,
-    /// A master takes the promises of its slaves for granted, and so writes without a lease.
+    /// A master assumes that its slaves have granted its lease, and so writes without one.
     NoLease,
-    /// A master is alone in its set before the Controller knows.
+    /// A master shrinks its SyncStateSet to itself before the Controller knows about it.
     ShrinkWithoutController,
-    /// A closed connection is taken for the end of a process.
+    /// A closed connection is treated as a process exit.
     TreatDisconnectAsExit,
-    /// A Controller answers without its disk.
+    /// A Controller responds without saving its state to disk.
     ControllerSkipsSave,
-    /// A slave with SYNC_FLUSH reports what is not on its disk.
+    /// A slave with SYNC_FLUSH acknowledges data that it has not flushed.
     ReportBeforeFlush,
-    /// A slave keeps what its master has not.
+    /// A slave does not truncate data that its master does not have.
     SkipTruncation,
 }
 
 impl World {
-    /// Changes what a broker asks, or answers in the place of whoever is asked.
+    /// Applies the injected bug to a broker's request: modifies the request, or returns a forged response to it.
     pub fn tamper(&mut self, address: &str, command: &mut Command) -> Option<Command> {
         let mut response = Command::default();
         match (self.bug?, command.code) {

@@ -1,4 +1,4 @@
-//! The shell of a Controller.
+//! Simulated Controller process: runs the Controller's state machine and executes its outputs.
 
 use mqcontainer::config;
 use mqcontainer::controller::{Input, Machine, Output, ProbeId};
@@ -61,7 +61,7 @@ impl World {
         self.push_controller_input(process, Input::Request { connection, command, reply });
     }
 
-    /// The Controllers see the connections of a process end.
+    /// Notifies the Controllers that the connections of `process` have closed.
     pub fn close_controller_connections(&mut self, process: usize) {
         let connection = connection_id(self.process_ref(process));
         for to in (self.brokers.len()..self.processes.len()).filter(|to| *to != process) {
@@ -86,7 +86,7 @@ impl World {
                 }
                 Output::Probe { address, probe } => self.probe(process, &address, probe),
                 Output::Save { content } => self.save(process, content),
-                Output::Reconfigured { .. } => unreachable!("none has a configStorePath"),
+                Output::Reconfigured { .. } => unreachable!("no simulated Controller has a configStorePath"),
             }
         }
         self.wake_at(process, deadline);
@@ -100,7 +100,7 @@ impl World {
             && !self.is_partitioned(from, to)
             && !self.is_partitioned(to, from)
         {
-            self.record_coverage("ends known for certain");
+            self.record_coverage("process exits confirmed by a probe");
             self.send_in_order(
                 to,
                 self.process_ref(from),
@@ -109,7 +109,8 @@ impl World {
         }
     }
 
-    /// The process may end before the file is there, or before it knows.
+    /// Saves the Controller's state file after a delay. The process may crash before the file is written, or before it
+    /// learns that the write has completed.
     fn save(&mut self, process: usize, content: Vec<u8>) {
         let (process_ref, latency) = (self.process_ref(process), 1 + self.random_below(self.scenario.write_millis));
         if self.bug != Some(Bug::ControllerSkipsSave) {

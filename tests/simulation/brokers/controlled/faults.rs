@@ -1,4 +1,4 @@
-//! What a seed decides, and what goes wrong.
+//! Scenario parameters derived from a seed, and fault injection.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -11,25 +11,25 @@ use crate::disk::{Crash, SimRng};
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Kill,
-    /// Of a host, with all that runs there.
+    /// A host loses power, which stops all of its processes.
     PowerLoss,
-    /// Of most hosts at once.
+    /// Most hosts lose power at the same time.
     Blackout,
     KillControllers,
     Suspend,
-    /// Its connections end, and it lives on.
+    /// The connections of a process close, but the process keeps running.
     Disconnect,
     PartitionOneWay,
     Isolate,
     BlockOutbound,
     BlockInbound,
     PartitionFromControllers,
-    /// A write is torn, or a sync fails.
+    /// A write is torn, or an fsync fails.
     DiskFails,
     DiskHangs,
-    /// On purpose.
+    /// An operator stops a broker, which first hands over the master role.
     GracefulShutdown,
-    /// `mqadmin electMaster`.
+    /// An operator runs `mqadmin electMaster`.
     ElectMaster,
 }
 
@@ -57,24 +57,25 @@ const FAULTS: [Fault; 15] = {
 #[derive(Debug)]
 pub struct Scenario {
     pub controllers: usize,
-    /// The brokers of each; a fourth is a learner.
+    /// Number of brokers in each group. The fourth broker of a group is a learner.
     pub groups: &'static [usize],
-    /// The Controllers run on the brokers' hosts.
+    /// Whether the Controllers run on the brokers' hosts.
     pub shares_hosts: bool,
-    /// A broker has another address at each start.
+    /// Whether a broker gets a new address at each start.
     pub changes_address: bool,
     pub is_sync_flush: bool,
     pub all_ack: bool,
     pub min_in_sync: u32,
     /// `controllerHeartBeatTimeoutMills`.
     pub heartbeat_timeout: u32,
-    /// Of a hundred requests and answers, those that are lost or late.
+    /// Percentage of requests and responses that are lost or delayed.
     pub lost_or_late_percent: u64,
-    /// The longest that a job takes, that news waits for a turn, and that nothing new goes wrong.
+    /// Maximum duration of a disk job. The next two fields are the maximum time that an input waits for a turn and the
+    /// maximum interval between faults. All are in milliseconds.
     pub write_millis: u64,
     pub turn_pause: u64,
     fault_pause: u64,
-    /// The longest between two messages.
+    /// Maximum interval between two sends, in milliseconds.
     pub send_pause: u64,
     faults: Vec<Fault>,
 }
@@ -84,7 +85,7 @@ fn pick<T: Copy>(rng: &mut SimRng, choices: &[T]) -> T {
 }
 
 impl Scenario {
-    /// The same, with the faults among which a planted bug does its harm soon.
+    /// Returns this scenario with the faults and settings that expose the injected bug quickly.
     pub fn tuned_for_bug(self, bug: Option<Bug>) -> Scenario {
         let (faults, is_sync_flush) = match bug {
             None => return self,
@@ -121,7 +122,7 @@ impl Scenario {
             turn_pause: pick(rng, &[1, 4, 20]),
             fault_pause: pick(rng, &[800, 2_000, 4_000]),
             send_pause: pick(rng, &[100, 300, 300, 4_000]),
-            // A few kinds at a time: of all at once each is rare.
+            // Enable only a few kinds of faults per run. With all kinds enabled, each one would be rare.
             faults: (0..pick(rng, &[2, 4, 10])).map(|_| pick(rng, &FAULTS)).collect(),
         }
     }
@@ -137,10 +138,10 @@ impl World {
         let random_process = self.random_index(self.processes.len());
         let victim = self.masters(group).pop().filter(|_| self.rng.percent(50)).unwrap_or(random_process);
         if self.processes[victim].is_up {
-            self.trace(|| format!("{fault:?} of process {victim}"));
+            self.trace(|| format!("injecting {fault:?} into process {victim}"));
             self.inject_fault(fault, victim);
         }
-        // Often in the midst of what the last one has begun.
+        // Often inject the next fault while the system is still recovering from this one.
         let max_pause = if self.rng.percent(30) { 150 } else { self.scenario.fault_pause };
         let pause = self.random_below(max_pause);
         self.schedule(pause, World::inject_faults);
@@ -200,7 +201,8 @@ impl World {
         self.schedule(duration, World::heal_partitions);
     }
 
-    /// Whom an operator names is elected even in doubt, so only where no loss of power takes acknowledged bytes.
+    /// Simulates `mqadmin electMaster`. The designated broker is elected even if it suspects log loss, so this runs
+    /// only with SYNC_FLUSH, where a power failure loses no acknowledged data.
     fn elect_master_manually(&mut self, broker: usize) {
         let Some(leader) =
             self.running_broker(broker).replica().status().controller.filter(|_| self.scenario.is_sync_flush)
@@ -213,7 +215,7 @@ impl World {
             .encode(&mut command.ext);
         self.call(broker, (&leader, command, 3_000), |world, response| {
             if response.is_some_and(|response| response.code == 0) {
-                world.record_coverage("masters named by an operator");
+                world.record_coverage("masters designated by an operator");
             }
         });
     }
@@ -234,9 +236,9 @@ impl World {
         }
     }
 
-    /// It starts again after a while.
+    /// Crashes a process and schedules its restart after a random delay.
     pub fn crash_process(&mut self, process: usize, crash: Crash) {
-        self.trace(|| format!("process {process} ends: {crash:?}"));
+        self.trace(|| format!("process {process} crashes: {crash:?}"));
         if crash == Crash::Process && self.processes[process].is_up {
             self.disconnect(process);
         }
@@ -275,7 +277,7 @@ impl World {
     }
 
     pub fn heal(&mut self) {
-        self.trace(|| "everything heals".to_owned());
+        self.trace(|| "all faults are healed".to_owned());
         self.heal_partitions();
         for process in 0..self.processes.len() {
             self.resume(process);

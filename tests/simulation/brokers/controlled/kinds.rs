@@ -1,7 +1,9 @@
-//! Timers and transactions at the masters that Controllers elect. The log that all have in the end is the judge: each timer and each committed
-//! transaction whose send was answered is there once, a timer not before its time, and no other one twice.
+//! Simulation of timer messages and transactions under Controller failovers.
 //!
-//! `SIM_SEEDS=n cargo test --test simulation kinds_under_controllers` runs so many, `SIM_SEED=n` one.
+//! The final commit log is checked. Every timer message and every committed transaction whose send was acknowledged
+//! must appear exactly once, and no timer may be delivered early. No other message may appear twice.
+//!
+//! `SIM_SEEDS=n cargo test --test simulation kinds_under_controllers` runs `n` seeds. `SIM_SEED=n` runs only seed `n`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -22,10 +24,10 @@ const SEEDS: u64 = 4;
 const TOPIC: &str = "X";
 const HEARTBEAT: &str = r#"{"clientID":"c","consumerDataSet":[],"producerDataSet":[{"groupName":"p"}]}"#;
 
-/// The numbers of the messages that have to come.
+/// Sequence numbers of the messages that must be delivered.
 type ExpectedMessages = Rc<RefCell<BTreeSet<u64>>>;
 
-/// Its number says what becomes of a message.
+/// Returns whether the message with this sequence number is a timer message. All others are transactional.
 fn is_timer(number: u64) -> bool {
     number.is_multiple_of(2)
 }
@@ -54,7 +56,7 @@ impl World {
         self.request_broker(master, send, Box::new(on_response));
     }
 
-    /// The producer's word goes to whoever leads a while later.
+    /// Sends the producer's commit or rollback after a random delay, to the brokers that are master at that time.
     fn end_transaction(&mut self, number: u64, (offset, physical_offset): (QueueOffset, PhysicalOffset)) {
         let (id, pause) = (number.to_string(), self.random_below(if self.is_fault_phase() { 1_000 } else { 10 }));
         let decision =
@@ -80,7 +82,7 @@ impl World {
         });
     }
 
-    /// A broker asks the producer.
+    /// Handles a broker's transaction check-back as the producer would.
     pub(super) fn on_transaction_check(&mut self, check: &Command) {
         let header = CheckTransactionState::decode(&check.ext).unwrap();
         self.record_coverage("checks");
@@ -91,28 +93,32 @@ impl World {
     }
 }
 
-/// The numbers that consumers can read.
+/// Returns the sequence numbers of the messages that consumers can read. Panics if a message is duplicated, rolled back
+/// or early.
 fn readable_messages(view: &View, seed: u64) -> BTreeSet<u64> {
     let all = ScanLimit { messages: 100_000, bytes: 1 << 30 };
     let mut numbers = BTreeSet::new();
     for entry in view.scan_queue(TOPIC, QueueId(0), QueueOffset(0), all, ReadMode::Blocking).unwrap().entries {
         let record = RecordView::parse(entry.record.as_ref().unwrap(), BodyCrc::Check).unwrap();
         let number = record.property("UNIQ_KEY").unwrap().parse().unwrap();
-        assert!(numbers.insert(number) && !is_rolled_back(number), "SIM_SEED={seed}: {number} comes once too often");
+        assert!(
+            numbers.insert(number) && !is_rolled_back(number),
+            "SIM_SEED={seed}: message {number} was delivered twice or despite a rollback"
+        );
         let due = record.property("TIMER_DELIVER_MS").map_or(0, |due| due.parse().unwrap());
-        assert!(record.store_timestamp.0 >= due, "SIM_SEED={seed}: timer {number} comes early");
+        assert!(record.store_timestamp.0 >= due, "SIM_SEED={seed}: timer {number} was delivered early");
     }
     numbers
 }
 
-/// How many messages have come, and how many checks there were.
+/// Runs one seed and returns the numbers of delivered messages and of transaction check-backs.
 fn run(seed: u64) -> (usize, u64) {
     let (mut world, expected) = (World::durable_with_faults(seed).0, ExpectedMessages::default());
     let mut delivered = BTreeSet::new();
     while world.is_fault_phase() || world.masters(0).len() != 1 || !expected.borrow().is_subset(&delivered) {
         assert!(
             world.now < RECOVERY_DEADLINE,
-            "SIM_SEED={seed}: {:?} never come",
+            "SIM_SEED={seed}: messages {:?} were never delivered",
             expected.borrow().difference(&delivered)
         );
         for master in world.masters(0) {
@@ -125,7 +131,7 @@ fn run(seed: u64) -> (usize, u64) {
                 delivered = readable_messages(&world.running_broker(master).machine.store.view(), seed);
             }
         }
-        // What would come twice has time to.
+        // After the faults, wait long enough for any duplicate delivery to show up.
         let pause = if world.is_fault_phase() { world.random_below(150) } else { 6_000 };
         world.run_until(world.now + pause);
     }
@@ -141,6 +147,6 @@ fn kinds_under_controllers() {
     let seeds =
         env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let (delivered, checks) = seeds.map(run).fold((0, 0), |totals, counts| (totals.0 + counts.0, totals.1 + counts.1));
-    println!("{delivered} messages came, {checks} checks");
+    println!("{delivered} messages delivered, {checks} transaction check-backs");
     assert!(delivered > 0 && checks > 0);
 }

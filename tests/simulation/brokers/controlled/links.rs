@@ -1,4 +1,6 @@
-//! What the tasks of links do with the product's `Sender` and `Follower`. Each end learns only over the network that the other one is gone.
+//! Simulated replication connections (links) that drive the product's `Sender` and `Follower`.
+//!
+//! Each end learns only through the network that its peer is gone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +24,10 @@ use mqcontainer::store::ReadMode;
 
 use super::{Bug, ProcessRef, World};
 
-/// Bytes of a frame at the most, so that records are cut anywhere.
+/// Maximum frame size. It is small so that frames split records at arbitrary positions.
 const FRAME_BYTES: usize = 700;
 
-/// The links of one life.
+/// Replication links of one broker incarnation. The uplink leads to its master and the downlinks lead to its slaves.
 pub struct Links {
     pub log: LogState,
     master: Option<(Term, String)>,
@@ -43,7 +45,8 @@ struct Uplink {
 
 enum Stage {
     Open,
-    /// Back to there, and how many frames the log had refused before.
+    /// The slave is truncating its log to the given offset. The last field is the number of frames that the log had
+    /// rejected before the truncation.
     Truncating(Welcome, PhysicalOffset, u64),
     AdoptingEpochs(Welcome),
 }
@@ -51,7 +54,7 @@ enum Stage {
 struct Downlink {
     to: ProcessRef,
     sender: Sender,
-    /// Who it is, until the broker has been told.
+    /// Identity of the slave, held until the broker is notified of the new session.
     unannounced: Option<Replica>,
 }
 
@@ -121,7 +124,7 @@ impl World {
         self.send_link_message(broker, (to, id), LinkMessage::End);
     }
 
-    /// `None` ends the link.
+    /// Handles a message that arrived on a link. Returns `None` if the link must be closed.
     fn on_link_message(&mut self, broker: usize, (from, id): (ProcessRef, u64), message: LinkMessage) -> Option<()> {
         let (now, options) = (self.clock(broker).steady, link_options(&self.brokers[broker].config));
         let Links { log, follower, uplink: up, downlinks: down, .. } = &mut self.running_broker(broker).links;
@@ -159,8 +162,8 @@ impl World {
                 let (truncate_to, term) = (follower.on_welcome(now, &welcome, log).ok()?.truncate_to, Some(up.term));
                 up.stage = Stage::Truncating(welcome, truncate_to.unwrap_or(log.end), log.rejected_frames);
                 if let Some(to) = truncate_to.filter(|_| self.bug != Some(Bug::SkipTruncation)) {
-                    self.record_coverage("logs cut back");
-                    self.trace(|| format!("broker {broker} cuts back to {to}"));
+                    self.record_coverage("logs truncated");
+                    self.trace(|| format!("broker {broker} truncates its log to {to}"));
                     self.push_link_input(broker, LinkEvent::Truncate { to, term });
                 }
             }
@@ -218,7 +221,8 @@ impl World {
         }
     }
 
-    /// Cuts back first, then takes the epochs over, then reports.
+    /// Advances the slave's end of the link: waits for the truncation, adopts the master's epochs, and then reports its
+    /// offset. Returns `None` if the link must be closed.
     fn replicate_log(&mut self, broker: usize) -> Option<()> {
         let (now, bug) = (self.clock(broker).steady, self.bug);
         let Links { log, follower, uplink: up, .. } = &mut self.running_broker(broker).links;
@@ -248,7 +252,7 @@ impl World {
             Stage::Open => match follower.step(now, log).ok()? {
                 Step::Report(report) => self.send_link_message(broker, link, LinkMessage::Report(report)),
                 Step::Wait { until } => self.wake_at(broker, until),
-                Step::Connect => unreachable!("the link stands"),
+                Step::Connect => unreachable!("the link is already connected"),
             },
         }
         Some(())
@@ -274,7 +278,8 @@ impl World {
         self.send_link_message(broker, (to, id), LinkMessage::Hello(hello, replica(hello.broker)));
     }
 
-    /// Says that it has the tables that it was told of, for as long as the link stands.
+    /// Long-polls the master's metadata versions for as long as the link is open. The slave claims to have each version
+    /// that the master announced, without fetching the tables.
     fn watch_tables(&mut self, broker: usize, link: u64, versions: WatchTablesResponse) {
         let Links { master: Some((_, address)), uplink: Some(up), log, .. } = &self.running_broker(broker).links else {
             return;

@@ -1,5 +1,7 @@
-//! The clients of `lite/clients.rs` at the masters that Controllers elect, in those worlds that take back nothing that
-//! was answered. Slaves copy the consumer offsets now and then, so a new master often has old ones.
+//! Simulation of lite topics under Controller failovers, using the clients in `lite/clients.rs`.
+//!
+//! It uses only scenarios in which acknowledged writes are never lost. Slaves copy the consumer offsets only
+//! occasionally, so a new master often has stale offsets.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,10 +23,11 @@ use crate::brokers::lite::{JUMP_MILLIS, assert_bug_is_caught, run_seeds};
 
 const SEEDS: u64 = 4;
 
-/// The highest offsets that were ever copied.
+/// Highest consumer offsets that were ever copied to a slave.
 type HighestOffsets = Rc<RefCell<BTreeMap<TopicGroup, QueueOffset>>>;
 
-/// [`Mistake::SkipReplay`]: a copy keeps the offsets of expired lite topics, and claims to reflect all deletions.
+/// Injects `LiteBug::SkipReplay`: the copied table keeps the offsets of expired lite topics, but claims to reflect all
+/// deletions.
 fn keep_stale_offsets(offsets: &mut ConsumerOffsets, highest: &HighestOffsets) {
     let mut highest = highest.borrow_mut();
     for (pair, queues) in offsets.iter() {

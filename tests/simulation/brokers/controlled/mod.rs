@@ -1,13 +1,16 @@
-//! Controllers and whole groups of brokers in one world: the product's own machines, with disks, clocks and a network that fail.
+//! Simulation of Controllers and broker groups. It runs the product's state machines on faulty disks, clocks and
+//! networks.
 //!
 //! ```text
-//! seed -> draws: one to five Controllers, one or two groups, shared hosts, flush mode, kinds of faults
-//! load and faults -> everything heals -> each group must become whole, take a message, and have equal logs
+//! seed -> scenario: one to five Controllers, one or two groups, shared hosts, flush mode, kinds of faults
+//! load and faults -> faults heal -> each group must recover, accept a message and have identical logs
 //! ```
 //!
-//! `watch.rs` has what must hold. Slaves say that they have their master's tables, and copy none: `tests/integration/container/controller_mode.rs` is about those.
+//! `oracle.rs` checks the invariants. Slaves claim to have their master's metadata tables but do not copy them;
+//! `tests/integration/container/controller_mode.rs` covers metadata replication.
 //!
-//! `SIM_SEED=n cargo test --test simulation controlled_seeds -- --nocapture` tells the story of one seed; `SIM_SEEDS=n`, from `SIM_FROM`, runs so many.
+//! `SIM_SEED=n cargo test --test simulation controlled_seeds --
+//! --nocapture` prints the trace of seed `n`. `SIM_SEEDS=n` runs `n` seeds, starting at `SIM_FROM`.
 
 mod brokers;
 mod bugs;
@@ -37,33 +40,34 @@ use faults::Scenario;
 use network::Network;
 use oracle::Oracle;
 
-/// Faults happen between these two times; the groups are whole again by the third.
+/// Faults are injected from `FAULTS_FROM` to `FAULTS_UNTIL`, and all groups must recover by `RECOVERY_DEADLINE`. Times
+/// are in simulated milliseconds.
 const FAULTS_FROM: i64 = 2_000;
 const FAULTS_UNTIL: i64 = 16_000;
 const RECOVERY_DEADLINE: i64 = 60_000;
 
-/// How often each thing has happened.
+/// Number of times that each named situation occurred.
 type Coverage = BTreeMap<&'static str, u64>;
 
-/// Something that is to happen.
+/// A scheduled simulation step.
 type Callback = Box<dyn FnOnce(&mut World)>;
 
-/// A process, and one of its lives.
+/// A process index and an incarnation of that process.
 type ProcessRef = (usize, u64);
 
-/// What brokers and Controllers have in common. The brokers come first.
+/// State common to broker and Controller processes. In `World::processes`, the brokers precede the Controllers.
 #[derive(Default)]
 struct Process {
     host: usize,
     address: String,
-    /// Rises when it starts and when it ends.
+    /// Counter that is incremented at every start and every exit of the process.
     incarnation: u64,
     is_up: bool,
-    /// Its host has no power, and refuses no connection.
+    /// Whether the host has no power. Connection attempts then time out instead of being refused.
     is_powered_off: bool,
-    /// What waits while it is suspended.
+    /// Steps that are deferred while the process is suspended, or `None` if it is not suspended.
     suspended: Option<Vec<Callback>>,
-    /// Milliseconds of its clock in a thousand.
+    /// Milliseconds by which the process's clock advances per 1,000 simulated milliseconds.
     clock_rate: i64,
     turn_at: Option<i64>,
 }
@@ -74,7 +78,7 @@ struct World {
     bug: Option<Bug>,
     is_tracing: bool,
     now: i64,
-    /// How far all wall clocks were set forward.
+    /// Milliseconds by which all wall clocks have been set forward.
     wall_clock_offset: i64,
     last_id: u64,
     event_queue: BTreeMap<(i64, u64), Callback>,
@@ -86,7 +90,7 @@ struct World {
     coverage: Coverage,
 }
 
-/// One seed; a violation is a panic.
+/// Runs one seed and returns its coverage. Panics if an invariant is violated.
 fn run(seed: u64, bug: Option<Bug>, is_tracing: bool) -> Coverage {
     let mut world = World::new(seed, bug, is_tracing);
     world.schedule(FAULTS_FROM, World::inject_faults);
@@ -94,7 +98,7 @@ fn run(seed: u64, bug: Option<Bug>, is_tracing: bool) -> Coverage {
     world.run_until(FAULTS_UNTIL);
     world.heal();
     while let Some(problem) = world.recovery_problem() {
-        assert!(world.now < RECOVERY_DEADLINE, "not whole after healing: {problem}");
+        assert!(world.now < RECOVERY_DEADLINE, "not recovered after the faults healed: {problem}");
         world.run_until(world.now + 250);
     }
     world.compare_logs();
@@ -141,14 +145,15 @@ impl World {
         };
         world.trace(|| format!("{:?}", world.scenario));
         for process in 0..world.processes.len() {
-            // One may come when the others have long been writing.
+            // Occasionally start a process long after the others have begun writing.
             let max_delay = if world.rng.percent(5) { 8_000 } else { 200 };
             world.start_within(process, max_delay);
         }
         world
     }
 
-    /// The world with this number among those in which nothing that was answered is taken back, with its faults to come, and its seed.
+    /// Returns the world at index `number` among those that never lose acknowledged writes (SYNC_FLUSH and
+    /// `allAckInSyncStateSet`), with its faults scheduled. Also returns its seed.
     fn durable_with_faults(number: u64) -> (World, u64) {
         let (mut world, seed) = World::durable_without_faults(number);
         world.schedule(FAULTS_FROM, World::inject_faults);
@@ -160,7 +165,7 @@ impl World {
         let is_strict = |scenario: Scenario| scenario.is_sync_flush && scenario.all_ack;
         let seed = (0..).filter(|seed| is_strict(Scenario::new(&mut SimRng::new(*seed)))).nth(number as usize).unwrap();
         let mut world = World::new(seed, None, false);
-        // Times go from one master to the next by the wall clock.
+        // Disable clock drift, because deadlines pass from one master to the next as wall clock times.
         world.processes.iter_mut().for_each(|process| process.clock_rate = 1_000);
         (world, seed)
     }
@@ -183,7 +188,8 @@ impl World {
         self.event_queue.insert(key, Box::new(step));
     }
 
-    /// A step of one life: never if that has ended, later if it is suspended.
+    /// Schedules a step for one incarnation of a process. The step is dropped if that incarnation has exited, and
+    /// deferred while it is suspended.
     fn schedule_for_process(&mut self, process_ref: ProcessRef, millis: i64, step: Callback) {
         self.schedule(millis, move |world| match &mut world.processes[process_ref.0] {
             process if !process.is_up || process.incarnation != process_ref.1 => {}
@@ -196,7 +202,7 @@ impl World {
         (process, self.processes[process].incarnation)
     }
 
-    /// The process has a turn within so many milliseconds.
+    /// Ensures that the process runs a turn within `millis` milliseconds.
     fn wake(&mut self, process: usize, millis: i64) {
         let at = self.now + millis;
         if self.processes[process].turn_at.is_some_and(|scheduled| scheduled <= at) {
@@ -212,7 +218,7 @@ impl World {
         self.schedule_for_process(self.process_ref(process), millis, Box::new(turn));
     }
 
-    /// The same when its own clock says that.
+    /// Ensures that the process runs a turn by the time its own clock reaches `deadline`.
     fn wake_at(&mut self, process: usize, deadline: Moment) {
         let millis = deadline.since(self.clock(process).steady).clamp(0, 1_000);
         self.wake(process, millis * 1_000 / self.processes[process].clock_rate + 1);

@@ -1,4 +1,6 @@
-//! Ways between hosts, which hold back what they carry while they are cut, and requests over them, which may also be lost or overtaken.
+//! Simulated network between hosts.
+//!
+//! A partition holds messages back until it heals. Requests and responses may also be lost or reordered.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -8,17 +10,17 @@ use mqcontainer::protocol::command::Command;
 
 use super::{Callback, ProcessRef, World};
 
-/// Takes the answer to a request.
+/// Callback that receives the response to a request.
 pub type Reply = Box<dyn FnOnce(&mut World, Command)>;
 
-/// From which process, to whom, and what happens when it arrives.
+/// A message held back by a partition: its sender, its recipient and the callback that delivers it.
 type HeldMessage = (usize, ProcessRef, Callback);
 
 #[derive(Default)]
 pub struct Network {
-    /// What waits on each way that is cut, from host to host.
+    /// Messages held back by each one-way partition, keyed by source and destination host.
     partitioned: BTreeMap<(usize, usize), Vec<HeldMessage>>,
-    /// When the newest arrives, from process to process.
+    /// Arrival time of the latest message, keyed by source and destination process.
     last_arrival: BTreeMap<(usize, usize), i64>,
 }
 
@@ -30,7 +32,7 @@ impl Network {
     }
 }
 
-/// The number of the connection that a life has to a Controller.
+/// Returns the ID of the connection from this process incarnation to a Controller.
 pub fn connection_id((process, incarnation): ProcessRef) -> u64 {
     incarnation << 8 | process as u64
 }
@@ -44,7 +46,7 @@ impl World {
         self.processes.iter().position(|process| process.address == address)
     }
 
-    /// In order, as on a connection.
+    /// Delivers a message after all earlier ones between the same two processes, as a TCP connection does.
     pub fn send_in_order(&mut self, from: usize, to: ProcessRef, step: Callback) {
         if let Some(held) = self.network.partitioned.get_mut(&(self.processes[from].host, self.processes[to.0].host)) {
             return held.push((from, to, step));
@@ -62,7 +64,7 @@ impl World {
         }
     }
 
-    /// As over connections that break and are made anew.
+    /// Sends a message that may be lost or delayed during the fault phase, as when connections break and are reopened.
     fn send_unreliably(&mut self, from: usize, to: ProcessRef, step: Callback) {
         if !self.is_fault_phase() || !self.rng.percent(self.scenario.lost_or_late_percent) {
             self.send_in_order(from, to, step);
@@ -72,7 +74,7 @@ impl World {
         }
     }
 
-    /// A request that wants no answer.
+    /// Sends a one-way request.
     pub fn notify(&mut self, from: usize, address: &str, command: Command) {
         if let Some(to) = self.process_at(address) {
             self.request(from, to, command, Box::new(|_, _| {}));
@@ -88,7 +90,7 @@ impl World {
         self.send_unreliably(from, self.process_ref(to), Box::new(deliver));
     }
 
-    /// `then` gets the answer, or none when the time is up.
+    /// Sends a request and calls `then` with the response, or with `None` after a timeout or a refused connection.
     pub fn call(
         &mut self,
         from: usize,

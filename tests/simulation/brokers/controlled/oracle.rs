@@ -1,10 +1,11 @@
-//! The load, and what must hold:
+//! Producer load and invariant checks. The invariants are:
 //!
-//! - An epoch has one master, in one life. No two brokers of a group would take a message at the same moment.
-//! - With `allAckInSyncStateSet` every master has each message that was answered SEND_OK, while one replica that acknowledged it has kept it.
-//! - With SYNC_FLUSH too, nothing that a consumer could see is taken back.
-//! - A learner is in no SyncStateSet.
-//! - After healing all are in sync, a message is taken, and logs and queues are equal.
+//! - Each epoch has one master, in one incarnation. No two brokers of a group accept writes at the same time.
+//! - With `allAckInSyncStateSet`, every master has each message that got SEND_OK, as long as one replica that
+//!   acknowledged the message still has it.
+//! - With SYNC_FLUSH in addition, no message that was visible to consumers disappears.
+//! - A learner is never in a SyncStateSet.
+//! - After the faults heal, all replicas are in sync, each group accepts a message, and logs and queues are identical.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,11 +29,11 @@ pub struct Oracle {
     masters: BTreeMap<(usize, Term), ProcessRef>,
     brokers: BTreeMap<(usize, BrokerId), usize>,
     acknowledged: Vec<AcknowledgedMessage>,
-    /// Groups that have taken a message since the faults ended.
+    /// Groups that have accepted a message since the faults ended.
     recovered: BTreeSet<usize>,
 }
 
-/// What was last seen of a life.
+/// State of a broker incarnation at the previous invariant check.
 #[derive(Default)]
 pub struct ObservedState {
     status: Option<ReplicaStatus>,
@@ -45,7 +46,7 @@ struct AcknowledgedMessage {
     physical_offset: PhysicalOffset,
     queue_offset: QueueOffset,
     body: Bytes,
-    /// Who has acknowledged it, and not lost it with the power.
+    /// Brokers that acknowledged the message and have not lost it in a power failure.
     holders: Vec<usize>,
 }
 
@@ -65,7 +66,7 @@ impl World {
         of_group.filter_map(|(number, broker)| Some((number, broker.running.as_ref()?)))
     }
 
-    /// Those that take themselves for it.
+    /// Returns the brokers of `group` that consider themselves master.
     pub fn masters(&self, group: usize) -> Vec<usize> {
         self.running_brokers(group)
             .filter(|(_, running)| running.replica().is_leading())
@@ -73,7 +74,7 @@ impl World {
             .collect()
     }
 
-    /// Producers reach every master, also one that is cut off.
+    /// Sends a message to every master, including a partitioned one, and schedules the next round of sends.
     pub fn produce(&mut self) {
         let groups = (0..self.scenario.groups.len()).filter(|group| !self.oracle.recovered.contains(group));
         for master in groups.flat_map(|group| self.masters(group)).collect::<Vec<_>>() {
@@ -123,7 +124,8 @@ impl World {
                 body,
                 holders: Vec::new(),
             };
-            // A master that has resigned in the same turn shows the set that it was told last, not the one that it waited for.
+            // A master that stepped down in the same turn reports the latest SyncStateSet that it received, not the set
+            // whose acknowledgements it waited for.
             let knows_set = self.running_broker(master).replica().is_leading();
             let may_have = |broker: &usize| {
                 self.brokers[*broker]
@@ -133,12 +135,13 @@ impl World {
             };
             message.holders =
                 status.sync_state_set.iter().map(|id| self.oracle.brokers[&(group, *id)]).filter(may_have).collect();
-            self.trace(|| format!("broker {master} acknowledges {at} with {:?}", message.holders));
+            self.trace(|| format!("broker {master} acknowledges offset {at}, stored on {:?}", message.holders));
             self.oracle.acknowledged.push(message);
         }
     }
 
-    /// A broker has started.
+    /// Checks that a restarted broker still has the messages that it acknowledged, unless a power failure excuses the
+    /// loss.
     pub fn check_losses_after_restart(&mut self, broker: usize) {
         let (view, may_have_lost) = (
             self.running_broker(broker).machine.store.view(),
@@ -157,11 +160,11 @@ impl World {
             }
         }
         if has_lost {
-            self.record_coverage("starts without acknowledged bytes");
+            self.record_coverage("restarts with acknowledged data lost");
         }
     }
 
-    /// After each turn.
+    /// Checks the invariants after a turn of `broker`.
     pub fn check_invariants(&mut self, broker: usize) {
         let (group, process_ref, is_durable) = (
             self.brokers[broker].group,
@@ -171,22 +174,24 @@ impl World {
         let writers = self
             .running_brokers(group)
             .filter(|(other, running)| running.replica().may_write(self.clock(*other).steady));
-        assert!(writers.count() <= 1, "two masters take messages at {}: {:?}", self.now, self.masters(group));
+        assert!(writers.count() <= 1, "two masters accept writes at {}: {:?}", self.now, self.masters(group));
 
         let running = self.running_broker(broker);
         let (status, view, leads) =
             (running.replica().status(), running.machine.store.view(), running.replica().is_leading());
         assert!(
             !is_durable || view.dispatched() >= running.observed.dispatched,
-            "broker {broker} takes back what it has shown"
+            "broker {broker} lost messages that were visible to consumers"
         );
         running.observed.dispatched = view.dispatched();
         let before = running.observed.status.replace(status.clone());
         if before.as_ref() == Some(&status) {
             return;
         }
-        self.trace(|| format!("broker {broker} at {} (synced {}): {status}", view.log_range().1, view.flushed()));
-        assert!(status.role != ReplicaRole::Learner || !status.is_in_sync(), "a learner is in the set");
+        self.trace(|| {
+            format!("broker {broker} at offset {} (flushed {}): {status}", view.log_range().1, view.flushed())
+        });
+        assert!(status.role != ReplicaRole::Learner || !status.is_in_sync(), "a learner is in the SyncStateSet");
         if let Some(id) = status.id {
             assert_eq!(
                 *self.oracle.brokers.entry((group, id)).or_insert(broker),
@@ -201,11 +206,12 @@ impl World {
             Some(Some(known)) => assert_eq!(known, process_ref, "two masters of epoch {}", status.epoch),
             Some(None) => {
                 self.record_coverage(if before.is_some_and(|before| before.in_doubt) {
-                    "masters elected in doubt"
+                    "masters elected with suspected log loss"
                 } else {
                     "masters"
                 });
-                // One that was suspended may open its epoch when a later one has begun; it is fenced then.
+                // A master that was suspended may open its epoch after a later epoch has begun. It is fenced in that
+                // case, so it needs only the messages up to its own epoch.
                 for message in self.surviving_messages(group).filter(|message| message.epoch <= status.epoch.0) {
                     assert!(
                         message.is_stored_in(&view),
@@ -223,7 +229,7 @@ impl World {
         self.oracle.acknowledged.iter().filter(move |message| message.group == group && !message.holders.is_empty())
     }
 
-    /// What is not whole yet.
+    /// Describes a broker that has not recovered yet, or returns `None` if all have recovered.
     pub fn recovery_problem(&self) -> Option<String> {
         self.brokers.iter().enumerate().find_map(|(number, broker)| {
             let Some(running) = &broker.running else { return Some(format!("broker {number} is down")) };
@@ -234,7 +240,7 @@ impl World {
             let is_recovered = status.is_ready()
                 && self.running_brokers(broker.group).all(is_caught_up)
                 && self.oracle.recovered.contains(&broker.group);
-            (!is_recovered).then(|| format!("broker {number} shows {dispatched}: {status}"))
+            (!is_recovered).then(|| format!("broker {number} has dispatched up to {dispatched}: {status}"))
         })
     }
 

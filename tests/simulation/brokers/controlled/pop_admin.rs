@@ -1,6 +1,8 @@
-//! The client of `pops/admin.rs` at masters that are killed, most often right after a response.
+//! Simulation of POP administration under Controller failovers, using the client in `pops/admin.rs`. Masters are
+//! killed, usually right after a response.
 //!
-//! This world has no links for tables, so they are copied here, before the client hears a response. Only a master whose slaves have them is killed.
+//! The simulated links do not replicate metadata tables, so this module copies them before the client receives a
+//! response. A master is killed only when its slaves have its tables.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,10 +21,10 @@ use crate::disk::Crash;
 
 const SEEDS: u64 = 3;
 
-/// The client administers until then.
+/// Time at which the client stops issuing admin operations.
 const ADMINISTERS_UNTIL: i64 = 30_000;
 
-/// A master is killed only when all brokers of its group have run for so long.
+/// A master is killed only after all brokers of its group have been running for this long.
 const SETTLED_MILLIS: i64 = 1_500;
 
 fn parse_table(code: i32, body: &[u8]) -> Fetched {
@@ -58,7 +60,7 @@ impl World {
 
 fn run(number: u64) -> Result<AdminClient, String> {
     let (mut world, seed) = World::durable_without_faults(number);
-    // A master that loses its lease by chance may be replaced by a slave without its tables.
+    // Disable message loss. A master that lost its lease at random could be replaced by a slave without its metadata.
     world.scenario.lost_or_late_percent = 0;
     world.is_tracing = std::env::var("SIM_SEED").is_ok();
     let (mut client, mut all_up_since) = (AdminClient::new(seed, None), 0);
@@ -88,7 +90,7 @@ fn run(number: u64) -> Result<AdminClient, String> {
         {
             let is_operation =
                 ![request::SEND_MESSAGE_V2, request::POP_MESSAGE, request::ACK_MESSAGE].contains(&command.code);
-            world.trace(|| format!("{master} is asked for {} {:?}", command.code, command.ext));
+            world.trace(|| format!("broker {master} receives request {} {:?}", command.code, command.ext));
             let responses = Rc::clone(&responses);
             let collect_response =
                 move |_: &mut World, response| responses.borrow_mut().push((request, response, is_operation));
@@ -109,7 +111,8 @@ fn a_deleted_topics_messages_do_not_come_back_at_a_former_slave() {
     assert_eq!([100_000, 100_005].map(|seed| run(seed).err()), [None, None]);
 }
 
-/// A slave copies the offsets after a deletion or a skip, becomes master, loses its power and is elected again.
+/// A slave copies the offsets after a topic deletion or an offset skip, becomes master, loses power and is elected
+/// again.
 #[test]
 fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
     assert_eq!([100_216, 100_061].map(|seed| run(seed).err()), [None, None]);

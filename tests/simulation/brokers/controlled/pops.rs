@@ -1,4 +1,6 @@
-//! The consumers of `pops/consumers.rs` at the masters that Controllers elect, in those worlds that take back nothing that was answered.
+//! Simulation of POP consumption under Controller failovers, using the consumers in `pops/consumers.rs`.
+//!
+//! It uses only scenarios in which acknowledged writes are never lost.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,7 +17,7 @@ fn run(number: u64) -> Result<Consumers, String> {
     let responses = Rc::new(RefCell::new(Vec::new()));
     while world.now < RECOVERY_DEADLINE && (world.is_fault_phase() || consumers.check_done().is_err()) {
         for master in world.masters(0) {
-            // Tables are not copied here, so a new master has its topics from sends.
+            // Metadata is not replicated here, so keep sending: the sends create the topics on a new master.
             let sends = world.rng.percent(if world.is_fault_phase() { 20 } else { 2 });
             let (command, purpose) =
                 if sends { consumers.send() } else { consumers.consume(world.clock(0).wall, !world.is_fault_phase()) };

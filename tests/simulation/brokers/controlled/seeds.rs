@@ -1,35 +1,35 @@
-//! Ranges of seeds, and planted bugs.
+//! Tests that run ranges of seeds, regression seeds and injected bugs.
 
 use super::{Bug, Coverage, run};
 
-/// Seeds of an ordinary run.
+/// Number of seeds that run by default.
 const SEEDS: u64 = 30;
 
-/// Each bug with the violation that it must lead to, within so many seeds.
+/// Number of seeds within which each bug in `BUGS` must cause the violation listed with it.
 const BUG_SEEDS: u64 = 200;
 const BUGS: [(Bug, &str); 7] = [
     (Bug::HideLogLoss, "lacks the message"),
-    (Bug::NoLease, "two masters take messages"),
-    (Bug::ShrinkWithoutController, "two masters take messages"),
-    (Bug::TreatDisconnectAsExit, "two masters take messages"),
+    (Bug::NoLease, "two masters accept writes"),
+    (Bug::ShrinkWithoutController, "two masters accept writes"),
+    (Bug::TreatDisconnectAsExit, "two masters accept writes"),
     (Bug::ControllerSkipsSave, "two "),
     (Bug::ReportBeforeFlush, "has lost the message"),
-    (Bug::SkipTruncation, "not whole"),
+    (Bug::SkipTruncation, "not recovered"),
 ];
 
-/// What so many seeds must have met.
+/// A run of at least this many seeds must cover every situation in `REQUIRED_COVERAGE`.
 const FULL_COVERAGE_SEEDS: u64 = 500;
 const REQUIRED_COVERAGE: [&str; 10] = [
-    "crashes within a cut",
-    "ends known for certain",
-    "lives ended by their disk",
-    "logs cut back",
-    "masters elected in doubt",
+    "crashes during log truncation",
+    "process exits confirmed by a probe",
+    "exits caused by disk errors",
+    "logs truncated",
+    "masters elected with suspected log loss",
     "masters fenced",
-    "masters named by an operator",
+    "masters designated by an operator",
     "messages acknowledged without a Controller",
-    "starts without acknowledged bytes",
-    "stops in order",
+    "restarts with acknowledged data lost",
+    "graceful shutdowns",
 ];
 
 fn env_number(name: &str) -> Option<u64> {
@@ -53,7 +53,7 @@ fn controlled_injected_bugs_are_caught() {
     }
 }
 
-/// The master loses its power before it has synced what its slave has.
+/// The master loses power before it has flushed data that its slave already has.
 #[test]
 fn a_slave_exposes_no_message_that_its_master_may_still_lose() {
     run_seed(581, None).unwrap();
@@ -64,7 +64,7 @@ fn slaves_find_a_master_whose_former_address_was_registered_last() {
     run_seed(3171, None).unwrap();
 }
 
-/// The first master is cut off from the Controller all the time.
+/// The first master is partitioned from the Controller for the whole time.
 #[test]
 fn a_restarted_replica_grants_no_lease_to_a_master_that_it_replaced() {
     run_seed(2057, None).unwrap();
@@ -82,9 +82,9 @@ fn controlled_seeds() {
         }
     }
     println!("{count} seeds, {} failed: {all:#?}", failed.len());
-    assert!(failed.is_empty(), "{failed:#?}; SIM_SEED=n tells the story of one");
+    assert!(failed.is_empty(), "{failed:#?}; set SIM_SEED=n to trace one seed");
     assert!(
         count < FULL_COVERAGE_SEEDS || REQUIRED_COVERAGE.iter().all(|what| all.contains_key(what)),
-        "not all of {REQUIRED_COVERAGE:?} was met"
+        "the seeds did not cover all of {REQUIRED_COVERAGE:?}"
     );
 }

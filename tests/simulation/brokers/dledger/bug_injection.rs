@@ -1,4 +1,4 @@
-//! Planted mistakes that a member makes by itself, with what it hears before its machine does, and with what a turn leaves.
+//! Injection of bugs into a single member, by altering the inputs of its state machine or the effects of a turn.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,18 +19,18 @@ use super::bugs::Bug;
 use super::member::RunningBroker;
 use super::turn::TurnEffects;
 
-/// What mistakes keep from turn to turn.
+/// State that the injected bugs keep between turns.
 #[derive(Default)]
 pub struct InjectionState {
-    /// Changes of topics and groups that nobody has answered.
+    /// Requests to change a topic or group that have no response yet.
     changes: BTreeSet<RequestId>,
-    /// Those that were answered too early.
+    /// Requests that got a premature response.
     responded_early: BTreeSet<RequestId>,
-    /// What follows from messages that were decided on before their turn.
+    /// Actions produced by send requests that were handled before their turn.
     early_actions: Vec<Action>,
 }
 
-/// The leader's log, and where none of its queues ends.
+/// Returns a copy of the leader's response that keeps the commit log position but omits all queue end offsets.
 fn without_queue_ends(response: &Command) -> Command {
     let queue_ends: QueueEnds = json::from_java(&response.body.to_bytes()).unwrap();
     let queue_ends = QueueEnds { position: queue_ends.position, ..QueueEnds::default() };
@@ -38,7 +38,7 @@ fn without_queue_ends(response: &Command) -> Command {
 }
 
 impl RunningBroker {
-    /// What is left for its machine to hear.
+    /// Applies `bug` to an input. Returns the input to pass to the state machine, or `None` if the bug consumed it.
     pub(super) fn inject_into_input(&mut self, bug: Bug, now: Now, input: Input) -> Option<Input> {
         let (core, store) = (&mut self.machine.core, &mut self.machine.store);
         match (bug, input) {
@@ -84,7 +84,7 @@ impl RunningBroker {
         }
     }
 
-    /// What becomes of a turn.
+    /// Applies `bug` to the member's state and effects after a turn.
     pub(super) fn inject_after_turn(&mut self, bug: Bug, now: Now, effects: &mut TurnEffects) {
         match bug {
             Bug::CommitAll => self.machine.store.commit(self.machine.store.written()),
@@ -118,7 +118,7 @@ impl RunningBroker {
         }
     }
 
-    /// Whatever the envelopes of this turn have said.
+    /// Appends the messages that were accepted early, even if Raft messages in this turn have ended the leadership.
     fn append_early_messages(&mut self, now: Now, effects: &mut TurnEffects) {
         let (core, store) = (&mut self.machine.core, &mut self.machine.store);
         let (mut batch, mut continuations, mut follow_ups) = (Vec::new(), Vec::new(), Vec::new());

@@ -1,37 +1,37 @@
-//! Mistakes that the invariants must notice, planted where the world drives the product.
+//! Injected bugs that the invariants must detect. They are injected where the simulator drives the product.
 
-/// One of them.
+/// A bug to inject into a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A member takes everything that is in its log for committed.
+    /// A member treats its entire log as committed.
     CommitAll,
-    /// A follower keeps what its leader has not.
+    /// A follower does not truncate data that its leader does not have.
     SkipTruncation,
-    /// A vote is given out before it is on disk.
+    /// A vote is sent before it is saved to disk.
     VoteBeforeSave,
-    /// A member has forgotten its vote when it starts again.
+    /// A member forgets its vote when it restarts.
     ForgetVote,
-    /// A follower reports what is not on its disk.
+    /// A follower acknowledges data that it has not flushed.
     ReportBeforeFlush,
-    /// A member whose log cannot be written goes on as if nothing were.
+    /// A member keeps running although its log cannot be written.
     IgnoreDiskFailure,
-    /// Whoever changes a topic or group is answered when its record is in the leader's log.
+    /// A topic or group change is acknowledged as soon as its record is in the leader's log, before it is committed.
     RespondBeforeCommit,
-    /// A new leader does not look at the changes of topics and groups that it has not dispatched.
+    /// A new leader ignores the topic and group changes that it has not dispatched yet.
     IgnoreUndispatchedChanges,
-    /// A copy of a table is taken over, however old it is.
+    /// A member adopts a fetched metadata table even if it is stale.
     AdoptStaleMetadata,
-    /// A log begins late before it is known where the queues end.
+    /// An empty member starts its log at a nonzero offset without first fetching the queue end offsets from the leader.
     SkipQueueEndsQuery,
-    /// Where they end is not believed: quiet queues count from 0.
+    /// A member ignores the leader's queue end offsets, so idle queues restart at offset 0.
     CountFromZero,
-    /// A member that has lost bytes votes as if it had them.
+    /// A member that has lost log data votes as if it still had the data.
     VoteDespiteLogLoss,
-    /// A copy is ready as soon as it runs.
+    /// A replica counts as ready as soon as it is running.
     ReadyAtOnce,
     /// Intervals are measured by the wall clock.
     TrustWallClock,
-    /// A message is decided on when it comes, and written after what else its turn hears first.
+    /// A send is accepted on arrival, but written only after the turn has handled its other inputs.
     AcceptSendBeforeTurn,
 }
 

@@ -1,5 +1,7 @@
-//! Producers that send one message after the other, consumers that pull from anybody, operators' topics. One of the queues is quiet for long: the files of
-//! the log with its messages expire before there are more.
+//! Simulated clients: producers that send one message at a time, consumers that pull from any member, and an operator
+//! who creates topics.
+//!
+//! One queue stays idle for so long that the commit log files with its messages expire before it gets new ones.
 
 use std::collections::BTreeMap;
 
@@ -28,58 +30,59 @@ use crate::brokers::invariants::stable_offsets::{self, ObservedMessages};
 
 pub const TOPIC: &str = "T";
 pub const QUEUES: usize = 3;
-/// It gets one of so many messages, before this time and once nothing fails any more.
+/// The queue that stays idle. It gets one in `QUIET_QUEUE_ONE_IN` messages before the time `QUIET_FROM` and after the
+/// fault phase, and none in between.
 const QUIET_QUEUE: i32 = 2;
 const QUIET_QUEUE_ONE_IN: u64 = 10;
 const QUIET_FROM: i64 = 1_200;
 const PRODUCERS: usize = 6;
 const CONSUMERS: usize = 4;
 
-/// Who asked.
+/// Origin and purpose of a request, which determine how its response is handled.
 #[derive(Clone, Debug)]
 pub enum RequestKind {
     Timer,
-    /// Somebody who pops.
+    /// A request from a POP consumer.
     Pop(crate::brokers::pops::consumers::RequestPurpose),
-    /// The client that administers while it pops, for its request with this number.
+    /// A request from the POP admin client, with its request number.
     PopAdmin(u64),
-    /// A producer, for a message with this body.
+    /// A producer's send of a message with this body.
     Send {
         producer: usize,
         body: Vec<u8>,
     },
-    /// A client of lite topics.
+    /// A request from a lite topic client.
     Lite(crate::brokers::lite::clients::BrokerIncarnation, crate::brokers::lite::clients::RequestPurpose),
-    /// A consumer.
+    /// A consumer's pull.
     Pull {
         consumer: usize,
     },
-    /// Somebody who makes a topic.
+    /// An operator's request to create a topic.
     CreateTopic,
-    /// Somebody who changes a topic or group, or sends to the topic.
+    /// A change to a topic or group, or a send that may create the topic.
     ChangeMetadata {
         name: String,
         number: u64,
     },
-    /// Somebody who looks at a topic or group.
+    /// A query for the configuration of a topic or group.
     QueryMetadata {
         name: String,
         is_leader: bool,
     },
-    /// An operator.
+    /// An operator's `updateBrokerConfig` request.
     UpdateConfig,
     Transaction(super::transactions::TransactionRequest),
-    /// Somebody who sends a message that is to wait.
+    /// A send of a delayed message.
     Delayed {
         number: u64,
     },
-    /// A member that copies a table.
+    /// A member's request for a metadata table.
     SyncTable {
         member: usize,
         incarnation: u64,
         read: fn(&[u8]) -> Result<Fetched, String>,
     },
-    /// A member that asks for something else.
+    /// Any other request from one member to another.
     MemberCall {
         member: usize,
         incarnation: u64,
@@ -89,7 +92,7 @@ pub enum RequestKind {
 
 struct Producer {
     sequence: u64,
-    /// Who answered last that a message is safe.
+    /// Member that gets the next send. This is usually the member that acknowledged the previous one.
     leader: usize,
     is_waiting: bool,
 }
@@ -100,7 +103,7 @@ struct Consumer {
     is_waiting: bool,
 }
 
-/// A message that a producer was told is safe.
+/// A message whose send got a successful response.
 pub struct AcknowledgedMessage {
     pub physical_offset: i64,
     queue: i32,
@@ -108,7 +111,7 @@ pub struct AcknowledgedMessage {
     pub body: Vec<u8>,
 }
 
-/// All of them.
+/// State of all simulated producers and consumers.
 pub struct Clients {
     producers: Vec<Producer>,
     consumers: Vec<Consumer>,
@@ -135,7 +138,8 @@ impl Clients {
 }
 
 impl Clients {
-    /// The first message that a consumer can get of an answer: those that expire while a member reads are passed over. Its log begins at `begins` now.
+    /// Returns the queue offset at which a pull response must start. Messages that expired during the read may be
+    /// skipped. `log_start` is the current start of the responding member's commit log.
     fn first_unexpired_offset(&self, queue: i32, from: i64, body: &[u8], log_start: i64) -> i64 {
         let first = records(body, BodyCrc::Trust).next().and_then(Result::ok);
         let first = first.map_or(from, |record| record.queue_offset.0);
@@ -147,19 +151,19 @@ impl Clients {
         if log_start == 0 || self.acknowledged.iter().any(is_missed) { from } else { first.max(from) }
     }
 
-    /// Whom a producer would ask now.
+    /// Returns the member that gets the producer's next send.
     pub fn producer_target(&self, producer: usize) -> usize {
         self.producers[producer].leader
     }
 }
 
-/// No consumer is sent back.
+/// Checks that a pull response does not move the consumer's offset backwards.
 fn check_next_offset(member: usize, (queue, from, next): (i32, i64, i64), response: &Command) -> Result<(), String> {
     let remark = response.remark.as_deref().unwrap_or_default();
     stable_offsets::check_next(queue, from, next).map_err(|error| format!("{error} by n{member}: {remark}"))
 }
 
-/// Producer and sequence of a body.
+/// Parses the producer ID and the sequence number from a message body.
 fn producer_and_sequence(body: &[u8]) -> Option<(u64, u64)> {
     let text = std::str::from_utf8(body).ok()?;
     let (producer, rest) = text.split_once(':')?;
@@ -177,7 +181,7 @@ impl World {
         self.schedule(800, SimEvent::CreateTopic);
     }
 
-    /// A request of a client; false when the member does not live.
+    /// Delivers a client request to `member`. Returns `false` if the member is not running.
     pub(super) fn send_request(&mut self, member: usize, command: Command, kind: RequestKind) -> bool {
         let Some(running) = &mut self.nodes[member].running else { return false };
         let (id, incarnation) = (RequestId(running.next_request_id()), running.incarnation);
@@ -214,7 +218,7 @@ impl World {
         }
     }
 
-    /// A message for a topic that gets so many queues if it is not there.
+    /// Builds a send request. If the topic does not exist, the request creates it with `queues` queues.
     pub(super) fn send_command(
         &self,
         (topic, queue_id, queues): (&str, QueueId, u64),
@@ -249,16 +253,16 @@ impl World {
         self.schedule(pause, SimEvent::Send { producer });
     }
 
-    /// The member that somebody waited for is gone.
+    /// Handles a request that gets no response because the target member is down.
     pub(super) fn on_request_lost(&mut self, kind: &RequestKind) {
         match kind {
             RequestKind::Send { producer, .. } => {
-                self.coverage.record("messages nobody knows of");
+                self.coverage.record("sends with unknown outcome");
                 self.retry_send(*producer);
             }
             RequestKind::Pull { consumer } => self.pull_again(*consumer),
             RequestKind::MemberCall { member, incarnation, then } => {
-                let event = Event::CallCompleted { then: then.clone(), response: Err("it has gone".to_owned()) };
+                let event = Event::CallCompleted { then: then.clone(), response: Err("the member is down".to_owned()) };
                 self.schedule(
                     1,
                     SimEvent::Input { member: *member, incarnation: *incarnation, input: Input::Event(event) },
@@ -291,13 +295,17 @@ impl World {
                 Ok(())
             }
             RequestKind::UpdateConfig => {
-                self.coverage.record(if response.code == 0 { "operators' wishes" } else { "operators refused" });
+                self.coverage.record(if response.code == 0 {
+                    "operator reconfigurations"
+                } else {
+                    "operator reconfigurations refused"
+                });
                 Ok(())
             }
             RequestKind::Pop(purpose) => {
                 self.trace(|| {
                     format!(
-                        "n{member} answers {purpose:?} with {} {:?}",
+                        "n{member} responds to {purpose:?} with {} {:?}",
                         response.code,
                         response.ext.get("msgOffsetInfo")
                     )
@@ -341,7 +349,7 @@ impl World {
                 client.leader = member;
                 let header = SendResponse::decode(&response.ext).map_err(|error| error.to_string())?;
                 let position = message_id::decode(header.msg_id).map(|(_, physical_offset)| physical_offset.0);
-                let physical_offset = position.ok_or("no place in an answer")?;
+                let physical_offset = position.ok_or("the send response has no commit log offset")?;
                 let (queue, queue_offset) = (header.queue_id.0, header.queue_offset.0);
                 self.clients.delivered.record(queue, queue_offset, physical_offset)?;
                 self.clients.acknowledged.push(AcknowledgedMessage { physical_offset, queue, queue_offset, body });
@@ -396,7 +404,7 @@ impl World {
         self.schedule(pause, SimEvent::Consume { consumer });
     }
 
-    /// What a reader does with a pull, a moment later.
+    /// Executes a pull against the member's store, as a reader thread does shortly after the turn.
     pub(super) fn execute_pull(&mut self, member: usize, pull: Box<Pull>) -> Result<(), String> {
         let Some(running) = &self.nodes[member].running else { return Ok(()) };
         let request = ReadRequest {
@@ -416,7 +424,7 @@ impl World {
         if batch.read.status != GetStatus::Found {
             let read = batch.read;
             if pull.hold_until.is_some() {
-                self.coverage.record("pulls held");
+                self.coverage.record("long polls suspended");
             }
             self.push_input(member, Input::Event(Event::PullEmpty { pull, read }));
             return Ok(());
@@ -458,11 +466,12 @@ impl World {
         Ok(())
     }
 
-    /// Messages that a consumer has: they follow one another, and are what the group has committed there.
+    /// Checks that pulled messages have consecutive queue offsets and match the committed log. Returns the number of
+    /// queue offsets that they cover.
     fn check_pulled(&mut self, queue: i32, from: i64, body: &[u8]) -> Result<u64, String> {
         let mut queue_offset = from;
         for record in records(body, BodyCrc::Check) {
-            let record = record.map_err(|error| format!("a consumer was given no record: {error}"))?;
+            let record = record.map_err(|error| format!("a consumer received an invalid record: {error}"))?;
             let at = usize::try_from(record.physical_offset.0).unwrap();
             if self.corruption.is_corrupt_at(at) {
                 queue_offset = record.queue_offset.0 + 1;
@@ -472,11 +481,11 @@ impl World {
                 queue_offset += 1;
             }
             if (record.queue_id.0, record.queue_offset.0) != (queue, queue_offset) {
-                return Err(format!("a consumer at {queue_offset} of queue {queue} was given {record:?}"));
+                return Err(format!("a consumer at offset {queue_offset} of queue {queue} received {record:?}"));
             }
             if self.committed_log.bytes.get(at..at + record.bytes.len()) != Some(record.bytes) {
                 return Err(format!(
-                    "a consumer was given message {queue_offset} of queue {queue}, which is not committed"
+                    "a consumer received message {queue_offset} of queue {queue}, which is not committed"
                 ));
             }
             self.clients.delivered.record(queue, queue_offset, record.physical_offset.0)?;
@@ -512,7 +521,8 @@ impl World {
         self.send_request(leader, command, RequestKind::CreateTopic);
     }
 
-    /// In what the group has committed: every acknowledged message at its place, producers' messages in their order, queues without gaps.
+    /// Checks the committed log: every acknowledged message is at its offset, each producer's messages are in order,
+    /// and the queues have no gaps.
     pub(super) fn check_log(&self) -> Result<(), String> {
         for message in &self.clients.acknowledged {
             let at = usize::try_from(message.physical_offset).unwrap();
@@ -521,7 +531,7 @@ impl World {
             let is_same_message = record.body == message.body
                 && (record.queue_id.0, record.queue_offset.0) == (message.queue, message.queue_offset);
             if !is_same_message {
-                return Err(format!("the acknowledged message at {at} is another one now: {record:?}"));
+                return Err(format!("the acknowledged message at {at} was replaced by {record:?}"));
             }
         }
         let (mut checker, mut at) = (ordered::OrderChecker::default(), 0);
@@ -536,8 +546,8 @@ impl World {
                     let record = RecordView::parse(original.unwrap_or(stored), BodyCrc::Check);
                     let record = record.map_err(|error| format!("no record at {at}: {error}"))?;
                     if record.topic == TOPIC {
-                        let producer_and_sequence =
-                            producer_and_sequence(record.body).ok_or(format!("a body nobody has sent at {at}"))?;
+                        let producer_and_sequence = producer_and_sequence(record.body)
+                            .ok_or(format!("the record at {at} has a body that no producer sent"))?;
                         checker.check_record(producer_and_sequence, (record.queue_id.0, record.queue_offset.0))?;
                         if original.is_some() {
                             checker.mark_uncertain(record.queue_id.0);

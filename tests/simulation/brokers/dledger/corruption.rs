@@ -1,4 +1,4 @@
-//! Disks that turn a bit of a log while its member is down, and people who delete what is derived from a log.
+//! Corruption faults: a bit flips in the commit log of a stopped member, or files derived from the log are deleted.
 
 use std::ops::Range;
 
@@ -14,22 +14,23 @@ use super::member::RunningBroker;
 use crate::brokers::invariants::log_agreement::CommittedLog;
 use crate::disk::Crash;
 
-/// Of a hundred bits those that turn in one of the newest records.
+/// Percentage of bit flips that target one of the newest `NEWEST_RECORDS` records.
 const NEWEST_PERCENT: u64 = 50;
 const NEWEST_RECORDS: usize = 3;
 
-/// Where a damaged record is marked: its CRC, its flags, and its transaction.
+/// Byte positions that the store rewrites to mark a record as corrupt: the CRC, the system flags and the prepared
+/// transaction offset.
 const REPAIRED_BYTES: [usize; 16] = [8, 9, 10, 11, 36, 37, 38, 39, 76, 77, 78, 79, 80, 81, 82, 83];
 
-/// A record that is not what it was, at one member.
+/// A record that was corrupted on one member.
 struct CorruptRecord {
     range: Range<usize>,
     original: Vec<u8>,
-    /// Its queue and number, if it was sent to the topic that consumers read.
+    /// Queue ID and queue offset of the record, if it belongs to the topic that the consumers read.
     queue_position: Option<(i32, i64)>,
 }
 
-/// One record at most is hit in a run, so that whatever else is lost was lost by the program.
+/// The corruption injected in a run. At most one record is corrupted, so that any other loss is the product's fault.
 #[derive(Default)]
 pub struct Corruption {
     corrupt: Option<CorruptRecord>,
@@ -40,17 +41,20 @@ impl Corruption {
         self.corrupt.is_some()
     }
 
-    /// Whether the record that begins there was damaged.
+    /// Returns whether the record that starts at `position` was corrupted.
     pub fn is_corrupt_at(&self, position: usize) -> bool {
         self.corrupt.as_ref().is_some_and(|corrupt| corrupt.range.start == position)
     }
 
-    /// Whether a queue may lack this message at some member.
+    /// Returns whether this message is the corrupted one, which a member's queue may therefore lack.
     pub fn may_be_missing(&self, queue: i32, queue_offset: i64) -> bool {
         self.corrupt.as_ref().is_some_and(|corrupt| corrupt.queue_position == Some((queue, queue_offset)))
     }
 
-    /// A part of a member's log as the others have it: the damaged record counts as what was agreed on, unless only this member has it whole.
+    /// Masks the corruption in a range of a member's log, so that the range can be compared with the committed log.
+    ///
+    /// The corrupt record is replaced by the committed bytes. If this member has the intact record, the committed log
+    /// is updated from it instead.
     pub fn mask_corruption(&self, committed_log: &mut CommittedLog, at: usize, bytes: Bytes) -> Bytes {
         let Some(corrupt) = &self.corrupt else { return bytes };
         let start = corrupt.range.start.max(at);
@@ -67,7 +71,8 @@ impl Corruption {
         bytes.into()
     }
 
-    /// What was sent, where `kept` is what is left of it: a group keeps a message that nobody was told is safe as the only member had it.
+    /// Returns the record as it was sent, if `stored` is its corrupted form. The group may commit an unacknowledged
+    /// message in corrupted form when only the affected member had it.
     pub fn original_of(&self, at: usize, stored: &[u8]) -> Option<&[u8]> {
         let corrupt =
             self.corrupt.as_ref().filter(|corrupt| corrupt.range.start == at && corrupt.range.len() <= stored.len())?;
@@ -80,13 +85,13 @@ impl Corruption {
         (bits.sum::<u32>() <= 1).then_some(&corrupt.original)
     }
 
-    /// Whether some byte of a part of the log was hit.
+    /// Returns whether this range of the log overlaps the corrupted record.
     pub fn overlaps(&self, part: &Range<usize>) -> bool {
         self.corrupt.as_ref().is_some_and(|corrupt| corrupt.range.start < part.end && part.start < corrupt.range.end)
     }
 }
 
-/// Whether anybody could tell that a record is not what it was.
+/// Returns whether the corruption can be detected from the record and its position alone.
 fn is_detectable(record: &[u8], at: usize) -> bool {
     let is_harmful = |c: char| c == '/' || c == '\\' || c.is_control();
     RecordView::parse(record, BodyCrc::Check).map_or(true, |found| {
@@ -96,9 +101,9 @@ fn is_detectable(record: &[u8], at: usize) -> bool {
 }
 
 impl World {
-    /// A bit turns in any record of a member, and some of what is derived from the log may go with it.
+    /// Crashes a member and flips a bit in a random record of its log. May also delete files derived from the log.
     pub(super) fn flip_random_bit(&mut self, member: usize) {
-        // A damaged half message is a lost transaction.
+        // Skip simulations with transactions, because a corrupt half message would lose its transaction.
         if self.transactions.is_enabled
             || self.corruption.has_occurred()
             || !self.may_lose_data(member)
@@ -127,18 +132,20 @@ impl World {
             is_detectable(&node.disk.content(&file).unwrap_or_default()[range.clone()], base + range.start);
         let corrupt = CorruptRecord { range: base + range.start..base + range.end, original, queue_position };
         let (at, corrupt_range, count) = (base + byte_offset, corrupt.range.clone(), records.len());
-        self.trace(|| format!("bit {bit} of n{member} turns at {at}, in {corrupt_range:?}, record {index} of {count}"));
+        self.trace(|| {
+            format!("flipped bit {bit} of n{member} at {at}, in {corrupt_range:?}, record {index} of {count}")
+        });
         self.corruption.corrupt = Some(corrupt);
         if !is_detectable {
             self.delayed_messages.stop_tracking(PhysicalOffset(i64::try_from(base + range.start).unwrap()));
         }
-        self.coverage.record("bits turned");
+        self.coverage.record("bits flipped");
         if self.rng.percent(50) {
             self.delete_derived_files(member);
         }
     }
 
-    /// Somebody deletes queues, index or checkpoint of a member that is down.
+    /// Crashes a member and deletes a random selection of its consume queues, index and checkpoint.
     pub(super) fn delete_derived_files(&mut self, member: usize) {
         self.crash(member, Crash::Process);
         let node = &self.nodes[member];
@@ -151,20 +158,22 @@ impl World {
                 .iter()
                 .filter(|file| file.starts_with(derived))
                 .for_each(|file| node.disk.delete_durably(file));
-            // With the folders of the queues: those that are left empty would count as queues.
+            // Also remove the queue directories, because an empty directory would count as a queue.
             node.disk.remove_dir(derived).unwrap();
         }
-        self.trace(|| format!("{deleted_mask:03b} of what is derived from the log of n{member} is gone"));
+        self.trace(|| format!("deleted the derived files of n{member} selected by mask {deleted_mask:03b}"));
         self.coverage.record("derived files deleted");
     }
 
-    /// A leader that knows that it lacks a message gives way to one that has it.
+    /// Returns whether a leader knows that it has lost a message. Such a leader must yield to a member that has the
+    /// message.
     pub(super) fn has_corrupt_leader(&self) -> bool {
         let lacks = |running: &RunningBroker| running.is_leader() && running.machine.store.has_lost_messages();
         self.nodes.iter().filter_map(|node| node.running.as_ref()).any(lacks)
     }
 
-    /// At the end somebody has what one member has lost, if it was acknowledged and has not expired.
+    /// Checks at the end of a run that some member still has the corrupted message, if it was acknowledged and has not
+    /// expired.
     pub(super) fn check_corrupt_message_survives(&self) -> Result<(), String> {
         let Some(corrupt) = &self.corruption.corrupt else { return Ok(()) };
         let is_corrupt_message = |message: &&super::clients::AcknowledgedMessage| {
@@ -180,6 +189,6 @@ impl World {
         let contains_body = |record: Bytes| record.windows(message.body.len()).any(|window| window == message.body);
         let found =
             views().any(|view| view.record_at(at, ReadMode::Blocking).ok().flatten().is_some_and(contains_body));
-        if found { Ok(()) } else { Err(format!("nobody has the acknowledged message at {at} any more")) }
+        if found { Ok(()) } else { Err(format!("no member has the acknowledged message at {at} any more")) }
     }
 }

@@ -1,74 +1,74 @@
-//! What a range of seeds has met.
+//! Coverage counters for the situations that a range of seeds has exercised.
 
 use std::collections::BTreeMap;
 
-/// Counts by name. Names are listed, so that one that never occurs is noticed.
+/// Counters by name. All names are listed in `NAMES`, so that a situation that never occurs is noticed.
 #[derive(Clone, Debug, Default)]
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
-/// All of them; each must occur in some hundred seeds.
+/// Names of all counters. Each situation must occur within a few hundred seeds.
 pub const NAMES: [&str; 61] = [
     "messages acknowledged",
     "messages refused",
-    "messages nobody knows of",
+    "sends with unknown outcome",
     "bytes committed",
     "messages pulled from leaders",
     "messages pulled from followers",
-    "pulls held",
+    "long polls suspended",
     "topics created",
     "topics not confirmed in time",
-    "settings acknowledged",
-    "settings not acknowledged",
+    "metadata changes acknowledged",
+    "metadata changes not acknowledged",
     "deletions acknowledged",
-    "settings looked at",
-    "new leaders looked at",
-    "tables copied",
+    "metadata queries checked",
+    "new leaders queried",
+    "metadata tables fetched",
     "leaders",
     "two leaders at one time",
     "votes given",
     "votes repeated",
-    "envelopes lost",
-    "envelopes doubled",
-    "envelopes late",
-    "frames from a term that is over",
-    "logs cut back",
-    "links made",
+    "Raft messages lost",
+    "Raft messages duplicated",
+    "Raft messages delayed",
+    "frames from a stale term",
+    "logs truncated",
+    "links opened",
     "crashes of processes",
-    "losses of power",
-    "acknowledged bytes lost with the power",
+    "power failures",
+    "power failures that may lose acknowledged data",
     "disks replaced by empty ones",
-    "members in doubt made whole",
+    "recoveries from suspected log loss",
     "voters killed after a vote",
-    "lives that ended while saving promises",
-    "processes stopped",
-    "ends of a process told",
-    "ways cut",
-    "leaders whose envelopes are lost",
+    "crashes while saving Raft state",
+    "processes suspended",
+    "process exits reported",
+    "one-way partitions",
+    "members with Raft messages blocked",
     "links slowed down",
-    "wall clocks set",
-    "promises not saved",
-    "promises saved but not told",
-    "lives that ended by their disk",
-    "leaders that ended by their disk",
-    "starts refused by the disk",
+    "wall clock jumps",
+    "Raft state saves failed",
+    "Raft state saved but reported as failed",
+    "non-leader exits caused by disk errors",
+    "leader exits caused by disk errors",
+    "starts failed by disk errors",
     "disks filled up",
     "appends refused by a full disk",
-    "operators' wishes",
-    "operators refused",
+    "operator reconfigurations",
+    "operator reconfigurations refused",
     "memberships",
     "learners made voters",
-    "leaders handed over",
+    "leadership transfers",
     "leaders removed",
     "turns with several requests",
     "delayed messages acknowledged",
     "delayed messages delivered",
     "delayed messages delivered again",
-    "bits turned",
+    "bits flipped",
     "derived files deleted",
-    "logs cleaned",
-    "logs given up",
+    "retention runs",
+    "logs discarded for a resync",
     "disks replaced in turn",
-    "folders of other members refused",
+    "store directories of other members refused",
 ];
 
 impl Coverage {
@@ -89,10 +89,10 @@ impl Coverage {
 
     pub fn assert_complete(&self) {
         let missing: Vec<&str> = NAMES.into_iter().filter(|name| !self.0.contains_key(name)).collect();
-        assert!(missing.is_empty(), "never met: {missing:?}");
+        assert!(missing.is_empty(), "situations that never occurred: {missing:?}");
     }
 
-    /// One line for each.
+    /// Formats the counters, one per line.
     pub fn report(&self) -> String {
         NAMES.map(|name| format!("{:>12}  {name}\n", self.0.get(name).copied().unwrap_or(0))).concat()
     }

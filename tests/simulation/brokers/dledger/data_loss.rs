@@ -1,5 +1,7 @@
-//! Members that lose what they have acknowledged: a loss of power with ASYNC_FLUSH, a disk that is replaced by an empty one. Of a minority at a time: what a
-//! majority has lost nobody can bring back.
+//! Faults that make a member lose acknowledged data: a power failure with ASYNC_FLUSH, or a disk replaced by an empty
+//! one.
+//!
+//! Only a minority is affected at a time, because data that a majority has lost cannot be recovered.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,19 +9,19 @@ use std::sync::Arc;
 use super::{World, new_world};
 use crate::disk::Crash;
 
-/// Where the kernel says since when it runs.
+/// File in which the kernel publishes the ID of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 impl World {
-    /// The machine is started.
+    /// Boots the member's machine, which gives it a new boot ID.
     pub(super) fn boot(&mut self, member: usize) {
         let boot = self.loss_rng.next().to_string().into_bytes();
-        // The kernel's own file system: a full or broken disk changes nothing there.
+        // Mount the file separately, because a full or broken disk does not affect `/proc`.
         self.nodes[member].disk.mount(Path::new(BOOT_ID), vec![(BOOT_ID.into(), Arc::new(boot))]);
     }
 
     pub(super) fn lose_power(&mut self, member: usize) {
-        // Whoever replaces disks does not change the members meanwhile.
+        // Disks are replaced only in scenarios without membership changes.
         let replaces_disk =
             self.loss_rng.percent(25) && self.scenario.reconfiguration_pause.is_none() && self.all_know_membership();
         if self.nodes[member].running.is_none() || self.scenario.is_sync_flush && !replaces_disk {
@@ -36,13 +38,14 @@ impl World {
         }
         let node = &mut self.nodes[member];
         node.acknowledged_before_loss = node.acknowledged_before_loss.max(node.durable_end);
-        self.coverage.record("acknowledged bytes lost with the power");
+        self.coverage.record("power failures that may lose acknowledged data");
         self.boot(member);
     }
 
-    /// Whether a majority of every membership that somebody has would still lack nothing.
+    /// Returns whether `candidate` may lose data: in every membership that some member has saved, a majority of the
+    /// voters must still have all data afterwards.
     pub(super) fn may_lose_data(&self, candidate: usize) -> bool {
-        // Of what is damaged at one member nobody else may lose its copy, nor while an operator replaces all of them.
+        // Allow no further loss once a record is corrupted on one member, or while an operator replaces all disks.
         if self.corruption.has_occurred() || self.scenario.replaces_disks {
             return false;
         }

@@ -1,5 +1,7 @@
-//! Messages that are to wait: each comes at least once, not before its time, and not much later once everything is whole, whoever leads and whatever
-//! the wall clocks say.
+//! Load and checks for delayed messages.
+//!
+//! Each message must be delivered at least once, never early, and not much too late once the faults have healed. This
+//! must hold across leader changes and wall clock jumps.
 
 use std::collections::BTreeMap;
 
@@ -18,23 +20,23 @@ use super::turn::DelayedEvent;
 use super::{FAULTS_MILLIS, SimEvent, World};
 use crate::brokers::invariants::delay_bounds;
 
-/// Where they go.
+/// Destination topic of the delayed messages.
 pub const TOPIC: &str = "D";
 /// `messageDelayLevel`, in milliseconds.
 const LEVELS: [i64; 2] = [1_000, 2_000];
-/// How late one may be when everything is whole: a store looks every 10 s whether a full disk has room again, a level that has failed rests for a second,
-/// and a group elects its leader.
+/// Maximum lateness after the faults have healed. It allows for the store's check every 10 s whether a full disk has
+/// space again, the one-second pause of a delay level after a failure, and a leader election.
 const MAX_LATENESS_MILLIS: i64 = 15_000;
-/// What is not acknowledged after so long never will be.
+/// A send that is not acknowledged within this time is assumed never to be acknowledged.
 const RESPONSE_TIMEOUT_MILLIS: i64 = 3_000;
 
-/// A message in the log of whoever led when it came.
+/// A delayed message that a leader has stored and that awaits delivery.
 struct PendingMessage {
     at: PhysicalOffset,
-    /// When it came.
+    /// Simulated time at which the message was stored.
     stored_at: i64,
     delay: i64,
-    /// How far the wall clock was ahead by which its time was written down.
+    /// Offset of the leader's wall clock when it recorded the delivery time.
     clock_offset: i64,
     is_acknowledged: bool,
 }
@@ -43,29 +45,31 @@ struct PendingMessage {
 pub struct DelayedMessages {
     sent: u64,
     waiting: BTreeMap<u64, PendingMessage>,
-    /// How far the agreed log was looked through.
+    /// Offset up to which the committed log has been scanned.
     scanned_to: usize,
 }
 
 impl DelayedMessages {
-    /// Whether none waits any more of which somebody was told that it is safe.
+    /// Returns whether all acknowledged messages have been delivered.
     pub fn is_empty(&self) -> bool {
         !self.waiting.values().any(|message| message.is_acknowledged)
     }
 
-    /// Nobody can tell any more where the message at this place was to go, or when: no checksum covers that.
+    /// Stops tracking the message at this offset after an undetectable corruption. No checksum covers its destination
+    /// or delivery time, so both are now unknown.
     pub fn stop_tracking(&mut self, at: PhysicalOffset) {
         self.waiting.retain(|_, message| message.at != at);
     }
 
-    /// Where the oldest lies that waits: retention is longer than any delay.
+    /// Returns the commit log offset of the oldest pending message. Simulated retention must keep it, because real
+    /// retention is longer than any delay.
     pub fn oldest_pending_offset(&self, now: i64) -> Option<PhysicalOffset> {
         let is_pending =
             |message: &&PendingMessage| message.is_acknowledged || now - message.stored_at < RESPONSE_TIMEOUT_MILLIS;
         self.waiting.values().filter(is_pending).map(|message| message.at).min()
     }
 
-    /// Takes out what has come to its real topic, for good.
+    /// Stops tracking the messages whose delivery to the real topic has been committed.
     pub fn scan_committed(&mut self, log: &[u8]) {
         let segment = usize::try_from(SEGMENT_BYTES).unwrap();
         while let Ok(head) = RecordHeader::parse(log.get(self.scanned_to..).unwrap_or_default()) {
@@ -77,7 +81,7 @@ impl DelayedMessages {
             }
             self.scanned_to += head.total_size;
         }
-        // The rest of a file has no record.
+        // The rest of this commit log file holds no record, so continue with the next file.
         let next = (self.scanned_to / segment + 1) * segment;
         if log.len() > next {
             self.scanned_to = next;
@@ -110,24 +114,24 @@ impl World {
     pub(super) fn on_delayed_response(&mut self, number: u64, response: &Command) {
         if response.code == response::SUCCESS {
             self.coverage.record("delayed messages acknowledged");
-            // Unless it has come already.
+            // The message is no longer tracked if it has already been delivered.
             if let Some(message) = self.delayed_messages.waiting.get_mut(&number) {
                 message.is_acknowledged = true;
             }
         }
     }
 
-    /// A reader looks at the queue of a level.
+    /// Reads the queue of a delay level, as a reader thread does, and passes the entries to the member.
     pub(super) fn read_delayed(&mut self, member: usize, level: usize, from: QueueOffset) {
         let Some(running) = &self.nodes[member].running else { return };
         let units = read_delayed_entries(&running.machine.store.view(), level, from, ReadMode::Blocking);
         let units = units.map_err(|error| error.to_string());
         let found = units.as_ref().map_or(0, Vec::len);
-        self.trace(|| format!("n{member} reads {found} of level {level} from {from}"));
+        self.trace(|| format!("n{member} reads {found} entries of level {level} from offset {from}"));
         self.push_input(member, Input::Event(Event::DelayedRead { level, from, entries: units }));
     }
 
-    /// What has come into the log of a member that leads.
+    /// Tracks the delayed messages that a leader stored or delivered during a turn.
     pub(super) fn track_delayed(&mut self, member: usize, delayed: Vec<DelayedEvent>) -> Result<(), String> {
         for message in delayed {
             match message {
@@ -135,7 +139,7 @@ impl World {
                     let Some(number) = number(&body) else { continue };
                     let (stored_at, clock_offset) = (self.now, self.nodes[member].clock_offset());
                     let delay = LEVELS[usize::try_from(number % 2).unwrap()];
-                    self.trace(|| format!("n{member} keeps {number} for {delay} ms, at {at}"));
+                    self.trace(|| format!("n{member} stores message {number} with a delay of {delay} ms at {at}"));
                     self.delayed_messages
                         .waiting
                         .insert(number, PendingMessage { at, stored_at, delay, clock_offset, is_acknowledged: false });
@@ -147,7 +151,9 @@ impl World {
     }
 
     fn on_delayed_delivery(&mut self, member: usize, body: &[u8]) -> Result<(), String> {
-        let Some(number) = number(body) else { return Err("a message came that nobody has delayed".to_owned()) };
+        let Some(number) = number(body) else {
+            return Err("a delayed message was delivered that was never sent".to_owned());
+        };
         self.coverage.record("delayed messages delivered");
         let Some(message) = self.delayed_messages.waiting.get(&number) else {
             self.coverage.record("delayed messages delivered again");
@@ -164,7 +170,7 @@ impl World {
             .map_err(|error| format!("n{member}, message {number}: {error}"))
     }
 
-    /// Once everything is whole none is late.
+    /// Checks that no acknowledged message is overdue once the faults have healed.
     pub(super) fn check_overdue(&self) -> Result<(), String> {
         if self.now < FAULTS_MILLIS + MAX_LATENESS_MILLIS {
             return Ok(());

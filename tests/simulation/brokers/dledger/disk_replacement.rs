@@ -1,4 +1,5 @@
-//! Operators who replace one disk after the other, each after the member before was ready, and one who gives a member the folder of another.
+//! Operator actions on disks: replacing each member's disk in turn once the previous member is ready, and starting a
+//! member with another member's store directory by mistake.
 
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::raft::HardState;
@@ -8,28 +9,28 @@ use super::member::RunningBroker;
 use super::{SimEvent, World};
 use crate::disk::{Crash, SimDisk};
 
-/// So often the operator looks whether the next disk may go.
+/// Interval at which the operator checks whether the next disk may be replaced.
 const CHECK_INTERVAL_MILLIS: i64 = 100;
-/// What it takes to replace one, at least.
+/// Minimum downtime of a member whose disk is replaced.
 const REPLACEMENT_MILLIS: i64 = 1_000;
 
-/// How far the operator is.
+/// Progress of the rolling disk replacement.
 #[derive(Default)]
 pub struct DiskReplacement {
-    /// Members whose disk is a new one.
+    /// Number of members whose disk has been replaced.
     replaced: usize,
-    /// When the last of them went.
+    /// Time of the latest replacement.
     pub last_at: i64,
 }
 
 impl World {
-    /// Whether the operator has more to do, or waits for the last member.
+    /// Returns whether disks remain to be replaced or the last replaced member is not ready yet.
     pub(super) fn is_replacing_disks(&self) -> bool {
         self.scenario.replaces_disks
             && (self.disk_replacement.replaced < self.scenario.voters || !self.is_last_replaced_ready())
     }
 
-    /// Whether the member that got a disk last has said that the next one may go.
+    /// Returns whether the member whose disk was replaced last reports ready, so that the next disk may be replaced.
     fn is_last_replaced_ready(&self) -> bool {
         let Some(last) = self.disk_replacement.replaced.checked_sub(1) else { return true };
         let is_back = |running: &RunningBroker| self.bug == Some(Bug::ReadyAtOnce) || running.is_ready();
@@ -53,12 +54,13 @@ impl World {
         self.nodes[member].down_until = self.now + REPLACEMENT_MILLIS + self.random_below(1_000);
     }
 
-    /// One that never heard of the group's leader cannot tell an emptied member from a new one.
+    /// Returns whether every member has saved a membership from a leader. A member that has never had contact with a
+    /// leader cannot distinguish a wiped member from a new one.
     pub(super) fn all_know_membership(&self) -> bool {
         self.nodes.iter().all(|node| node.saved_state.membership.id.term.0 > 0)
     }
 
-    /// A member that is down gets a disk without a file.
+    /// Gives a stopped member an empty disk.
     pub(super) fn install_empty_disk(&mut self, member: usize) {
         let node = &mut self.nodes[member];
         node.acknowledged_before_loss = node.acknowledged_before_loss.max(node.durable_end);
@@ -69,7 +71,8 @@ impl World {
         self.boot(member);
     }
 
-    /// A wrong path: the start refuses the folder, and leaves it as it is. Then the path is mended.
+    /// Starts `member` with the store directory of `other` and checks that the start fails without modifying the
+    /// directory. Then restores the member's own directory.
     pub(super) fn swap_store_dir(&mut self, member: usize, other: usize) -> Result<(), String> {
         if member == other || self.nodes[member].running.is_none() {
             return Ok(());
@@ -95,11 +98,12 @@ impl World {
             Some(reason) if reason.contains("is the store of member") && is_untouched => {}
             refused => {
                 return Err(format!(
-                    "n{member} starts in the folder of n{other}: {refused:?}, untouched: {is_untouched}"
+                    "n{member} did not cleanly refuse the store directory of n{other}: {refused:?}, untouched: \
+                     {is_untouched}"
                 ));
             }
         }
-        self.coverage.record("folders of other members refused");
+        self.coverage.record("store directories of other members refused");
         Ok(())
     }
 }

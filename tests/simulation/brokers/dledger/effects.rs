@@ -1,4 +1,4 @@
-//! Turns of members: what they hear waits for one, and what one leaves goes its ways.
+//! Scheduling of member turns: queues the inputs for the next turn and executes the effects of each turn.
 
 use mqcontainer::broker::engine::action::RequestId;
 use mqcontainer::broker::engine::event::Event;
@@ -12,14 +12,15 @@ use super::{SimEvent, World};
 use crate::brokers::invariants::{durable_hard_state, lease};
 use crate::disk::Crash;
 
-/// A call that reaches nobody comes back after this long at the most.
+/// Maximum time after which a call to an unreachable member fails.
 const CALL_TIMEOUT_MILLIS: u64 = 1_000;
-/// Of a hundred reads: those that a busy disk holds up, for so long at the most.
+/// Percentage of reads that a busy disk delays, by up to `SLOW_READ_MILLIS`.
 const SLOW_READ_PERCENT: u64 = 2;
 const SLOW_READ_MILLIS: u64 = 1_500;
 
 impl World {
-    /// A member hears something. Its turn comes a moment later, and what comes meanwhile is in it too.
+    /// Queues an input for a member and schedules a turn shortly afterwards. Inputs that arrive meanwhile join that
+    /// turn.
     pub(super) fn push_input(&mut self, member: usize, input: Input) {
         let pause = self.random_below(self.scenario.turn_pause);
         let now = self.clocks(member);
@@ -28,7 +29,7 @@ impl World {
         self.schedule_turn(member, pause);
     }
 
-    /// Its next turn comes after so long at the latest.
+    /// Ensures that the member runs a turn within `after` milliseconds.
     pub(super) fn schedule_turn(&mut self, member: usize, after: i64) {
         let (at, now) = (self.now + after, self.now);
         let node = &mut self.nodes[member];
@@ -39,7 +40,7 @@ impl World {
         }
     }
 
-    /// One turn of a member, and what it leaves.
+    /// Runs one turn of a member, executes its effects and checks the invariants.
     pub(super) fn turn(&mut self, member: usize) -> Result<(), String> {
         let now = self.clocks(member);
         let Some(running) = &mut self.nodes[member].running else { return Ok(()) };
@@ -120,7 +121,7 @@ impl World {
         }
     }
 
-    /// A member asks whom it follows; every call comes back.
+    /// Sends a member's request to the leader that it follows. Every call completes, with a response or an error.
     fn call(&mut self, member: usize, incarnation: u64, call: Call) {
         let Call { to, command, then } = call;
         let is_reachable =
@@ -132,31 +133,32 @@ impl World {
                 self.schedule(latency, SimEvent::MemberCall { to, command, kind });
             }
             None => {
-                let event = Event::CallCompleted { then, response: Err("nobody is there".to_owned()) };
+                let event = Event::CallCompleted { then, response: Err("the member is unreachable".to_owned()) };
                 let latency = self.random_below(CALL_TIMEOUT_MILLIS);
                 self.schedule(latency, SimEvent::Input { member, incarnation, input: Input::Event(event) });
             }
         }
     }
 
-    /// A broker that cannot go on ends, and is started anew. Only what its disk has done is a reason.
+    /// Crashes a broker that reported a fatal failure, so that it restarts. The failure is a violation unless the disk
+    /// had an error or the broker is discarding its log to resync.
     fn on_broker_failure(&mut self, member: usize, reason: &str) -> Result<(), String> {
         let node = &self.nodes[member];
         if node.saved_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) {
-            self.trace(|| format!("n{member} gives its log up: {reason}"));
-            self.coverage.record("logs given up");
+            self.trace(|| format!("n{member} discards its log: {reason}"));
+            self.coverage.record("logs discarded for a resync");
             self.crash(member, Crash::Process);
             return Ok(());
         }
         if node.disk.error_count() == node.errors_before {
             return Err(format!("n{member} failed, and its disk had no error: {reason}"));
         }
-        self.trace(|| format!("n{member} ends: {reason}"));
+        self.trace(|| format!("n{member} exits: {reason}"));
         let was_leader = node.running.as_ref().is_some_and(|running| running.led_at_failure);
         self.coverage.record(if was_leader {
-            "leaders that ended by their disk"
+            "leader exits caused by disk errors"
         } else {
-            "lives that ended by their disk"
+            "non-leader exits caused by disk errors"
         });
         self.crash(member, Crash::Process);
         Ok(())
@@ -167,20 +169,20 @@ impl World {
         let fails = is_hard_state && self.is_fault_phase && self.rng.percent(self.scenario.save_failure_percent);
         let is_written = !fails || self.rng.percent(50);
         let node = &mut self.nodes[member];
-        let mut result = if is_written { (write.write)(&node.disk) } else { Err("the world says so".to_owned()) };
+        let mut result = if is_written { (write.write)(&node.disk) } else { Err("injected write failure".to_owned()) };
         if let Some(hard_state) = write.hard_state.filter(|_| result.is_ok()) {
             durable_hard_state::check_monotone(&node.saved_state, &hard_state)?;
             if node.saved_state.suspected_log_loss.is_some() && hard_state.suspected_log_loss.is_none() {
-                self.coverage.record("members in doubt made whole");
+                self.coverage.record("recoveries from suspected log loss");
             }
             node.saved_state = hard_state;
         }
         if is_hard_state && result.is_err() {
-            self.coverage.record("promises not saved");
+            self.coverage.record("Raft state saves failed");
         }
         if fails && is_written && result.is_ok() {
-            self.coverage.record("promises saved but not told");
-            result = Err("the world says so".to_owned());
+            self.coverage.record("Raft state saved but reported as failed");
+            result = Err("injected write failure".to_owned());
         }
         let latency = self.random_below(3);
         let input = Input::Event((write.then)(result));
@@ -196,16 +198,16 @@ impl World {
         response: &Command,
     ) -> Result<(), String> {
         let Some(kind) = self.clients.waiting.remove(&(member, incarnation, id)) else {
-            return Err(format!("request {id:?} of n{member} is answered twice"));
+            return Err(format!("request {id:?} of n{member} got two responses"));
         };
         self.on_response(member, kind, response)
     }
 
-    /// When the member has something to do by itself.
+    /// Schedules a turn for the member's next deadline.
     pub(super) fn schedule_next_deadline(&mut self, member: usize) {
         let steady = self.clocks(member).steady;
         let Some(running) = &self.nodes[member].running else { return };
-        // The wall clock may jump, so the actor looks at it at least once a second.
+        // The wall clock may jump, so the actor checks it at least once a second.
         let pause = running.machine.next_deadline().since(steady).clamp(1, 1_000);
         self.schedule_turn(member, pause);
     }

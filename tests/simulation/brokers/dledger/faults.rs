@@ -1,4 +1,4 @@
-//! What goes wrong, and how everything heals.
+//! Fault injection and healing.
 
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
@@ -10,11 +10,11 @@ use super::scenario::Fault;
 use super::{SimEvent, World};
 use crate::disk::Crash;
 
-/// More than a run has.
+/// An operation count that no run reaches, used to make all disk operations fail.
 const ALL_OPERATIONS: usize = usize::MAX / 2;
-/// How wrong a wall clock may be.
+/// Maximum error of a wall clock.
 const CLOCK_OFFSET_MILLIS_MAX: u64 = 3_600_000;
-/// And as often as not.
+/// Smaller maximum error that applies to half of the wall clock changes.
 const SMALL_STEP_MILLIS: u64 = 3_000;
 
 impl World {
@@ -27,32 +27,32 @@ impl World {
         self.schedule(i64::try_from(pause).unwrap(), SimEvent::Fault);
         let (mut member, other) = (self.random_member(), self.random_member());
         if self.rng.percent(self.scenario.leader_fault_percent) {
-            // Where it hurts most.
+            // Target the leader, where a fault has the most impact.
             member = self.leader().unwrap_or(member);
         }
         let kind = usize::try_from(self.rng.below(self.scenario.faults.len() as u64)).unwrap();
         let kind = self.scenario.faults[kind];
-        self.trace(|| format!("{kind:?} of n{member}"));
+        self.trace(|| format!("injecting {kind:?} into n{member}"));
         let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != member).collect();
         match kind {
             Fault::KillProcess => self.crash(member, Crash::Process),
             Fault::PowerLoss => self.lose_power(member),
             Fault::Suspend => {
                 self.nodes[member].suspended_until = self.now + 20 + self.random_below(1_500);
-                self.coverage.record("processes stopped");
+                self.coverage.record("processes suspended");
             }
             Fault::PartitionOneWay if member != other => {
                 self.partitioned.insert((member, other));
-                self.coverage.record("ways cut");
+                self.coverage.record("one-way partitions");
             }
             Fault::Isolate => {
                 self.partitioned.extend(others.iter().flat_map(|other| [(member, *other), (*other, member)]));
-                self.coverage.record_times("ways cut", 2 * others.len() as u64);
+                self.coverage.record_times("one-way partitions", 2 * others.len() as u64);
             }
             Fault::DropRaftMessages => {
                 self.raft_blocked.extend(others.iter().flat_map(|other| [(member, *other), (*other, member)]));
-                self.coverage.record("leaders whose envelopes are lost");
-                // As if a buffer on the way were full.
+                self.coverage.record("members with Raft messages blocked");
+                // Usually also slow down a replication link, as if a network buffer were full.
                 if self.rng.percent(70) {
                     self.slow_down_link(member, other);
                 }
@@ -93,19 +93,19 @@ impl World {
             Fault::RunRetention => self.run_retention(member),
             Fault::SwapStoreDir => return self.swap_store_dir(member, other),
             Fault::StepWallClock => self.step_wall_clock(member),
-            // There is no way to itself.
+            // A member cannot be partitioned from itself.
             Fault::PartitionOneWay => {}
         }
         Ok(())
     }
 
-    /// By an operator, or because a machine was asleep.
+    /// Makes the member's wall clock jump, as when an operator sets it or the machine resumes from sleep.
     fn step_wall_clock(&mut self, member: usize) {
         let max_offset = if self.rng.percent(50) { CLOCK_OFFSET_MILLIS_MAX } else { SMALL_STEP_MILLIS };
         let clock_offset = self.random_below(2 * max_offset) - max_offset.cast_signed();
         self.nodes[member].clock_offsets.push((self.now, clock_offset));
         self.trace(|| format!("the wall clock of n{member} is ahead by {clock_offset} ms"));
-        self.coverage.record("wall clocks set");
+        self.coverage.record("wall clock jumps");
     }
 
     fn slow_down_link(&mut self, member: usize, other: usize) {
@@ -114,15 +114,16 @@ impl World {
         self.coverage.record("links slowed down");
     }
 
-    /// A member dies: its process, or its machine. The machine may lose what was not synced.
+    /// Crashes a member's process or machine and schedules its restart. A power failure may lose data that was not
+    /// fsynced.
     pub(super) fn crash(&mut self, member: usize, crash: Crash) {
         let Some(running) = self.nodes[member].running.take() else { return };
         let is_power_loss = crash == Crash::Power;
-        self.trace(|| format!("n{member} dies{}", if is_power_loss { " with the power" } else { "" }));
-        self.coverage.record(if is_power_loss { "losses of power" } else { "crashes of processes" });
+        self.trace(|| format!("n{member} crashes{}", if is_power_loss { " in a power failure" } else { "" }));
+        self.coverage.record(if is_power_loss { "power failures" } else { "crashes of processes" });
         let node = &mut self.nodes[member];
         if std::mem::take(&mut node.is_saving) {
-            self.coverage.record("lives that ended while saving promises");
+            self.coverage.record("crashes while saving Raft state");
         }
         (node.next_turn_at, node.next_link_poll_at, node.suspended_until) = (None, None, 0);
         node.disk.crash(crash);
@@ -141,7 +142,8 @@ impl World {
         }
     }
 
-    /// The kernel of its machine refuses new connections: the others know that the process is gone.
+    /// Notifies the reachable members that a process has exited. In production they learn this when its host refuses
+    /// new connections.
     fn announce_process_exit(&mut self, exited: usize, exited_incarnation: u64) {
         for member in (0..self.nodes.len()).filter(|member| *member != exited) {
             let is_blocked = |direction: &(usize, usize)| {
@@ -156,16 +158,16 @@ impl World {
     }
 
     pub(super) fn on_process_exit(&mut self, member: usize, exited: usize, exited_incarnation: u64) {
-        // In order with its envelopes: of a later life nothing has been heard.
+        // Keep the notification in order with Raft messages: drop it if a later incarnation has already started.
         if self.nodes[exited].incarnations != exited_incarnation {
             return;
         }
-        self.coverage.record("ends of a process told");
+        self.coverage.record("process exits reported");
         let gone = raft::Event::ProcessEnded { member: MemberId(u32::try_from(exited).unwrap()) };
         self.push_input(member, Input::Event(Event::Raft(gone)));
     }
 
-    /// The disk is another one, with the same content, or somebody has made room.
+    /// Clears all disk faults, as if the disk were swapped for one with the same content or space were freed.
     pub(super) fn repair_disk(&mut self, member: usize) {
         let disk = &self.nodes[member].disk;
         disk.fail_writes(0);
@@ -183,9 +185,9 @@ impl World {
         }
     }
 
-    /// From now on nothing fails.
+    /// Ends the fault phase: heals partitions, repairs disks, and resumes or restarts all members.
     pub(super) fn heal(&mut self) {
-        self.trace(|| "everything heals".to_owned());
+        self.trace(|| "all faults are healed".to_owned());
         self.is_fault_phase = false;
         self.heal_partitions();
         for member in 0..self.nodes.len() {
@@ -195,7 +197,7 @@ impl World {
         }
     }
 
-    /// Who leads, as far as one of them says so itself.
+    /// Returns a member that considers itself leader, if there is one.
     pub(super) fn leader(&self) -> Option<usize> {
         let leads = |member: &usize| self.nodes[*member].running.as_ref().is_some_and(RunningBroker::is_leader);
         (0..self.nodes.len()).rev().find(leads)

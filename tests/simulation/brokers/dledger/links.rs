@@ -1,4 +1,5 @@
-//! What the tasks of links do, on simulated connections: in order and without loss while they stand.
+//! Simulated replication connections (links) and the tasks that drive them. An open link delivers in order and without
+//! loss.
 
 use bytes::Bytes;
 use mqcontainer::broker::engine::machine::Input;
@@ -15,12 +16,12 @@ use mqcontainer::store::ReadMode;
 use super::member::{Handshake, RunningBroker, address};
 use super::{Bug, SimEvent, World};
 
-/// Bytes of a frame at the most, so that records are cut anywhere.
+/// Maximum frame size. It is small so that frames split records at arbitrary positions.
 const FRAME_BYTES: usize = 700;
-/// So often at least the tasks of links look at their clocks.
+/// Maximum interval at which the link tasks check their timers.
 const POLL_INTERVAL_MILLIS: i64 = 1_000;
 
-/// What a link carries.
+/// A message on a replication link.
 #[derive(Clone, Debug)]
 pub enum LinkMessage {
     Hello(Hello),
@@ -30,18 +31,18 @@ pub enum LinkMessage {
     End,
 }
 
-/// A connection; it leads to these two lives.
+/// A replication connection between one incarnation of a follower and one of a leader.
 pub struct Link {
     pub follower: usize,
     pub leader: usize,
     incarnations: (u64, u64),
-    /// When the last of each direction arrives: to the follower, to the leader.
+    /// Arrival time of the latest message in each direction: first to the follower, then to the leader.
     last_arrival: [i64; 2],
     held: [Vec<LinkMessage>; 2],
 }
 
 impl Link {
-    /// What has waited for a way to be free again.
+    /// Removes and returns the messages that a partition held back, as `(link ID, to_leader, message)`.
     pub fn release(&mut self, id: u64) -> Vec<(u64, bool, LinkMessage)> {
         let [to_follower, to_leader] = std::mem::take(&mut self.held);
         let down = to_follower.into_iter().map(|message| (id, false, message));
@@ -66,7 +67,7 @@ impl World {
         self.schedule(after, SimEvent::LinkMessage { link: id, to_leader, link_message: message });
     }
 
-    /// Both ends hear of it at once; what is under way is lost.
+    /// Breaks a link. Both ends notice immediately, and messages in flight are lost.
     pub(super) fn break_link(&mut self, id: u64) {
         let Some(link) = self.links.remove(&id) else { return };
         let now = self.steady(link.follower);
@@ -132,7 +133,8 @@ impl World {
         self.push_input(leader, Input::Replication(incoming));
     }
 
-    /// Cuts back first, then takes the epochs over, then asks for bytes.
+    /// Starts the follower's handshake. The follower truncates its log, adopts the leader's epochs, and only then
+    /// requests data.
     fn on_welcome(&mut self, id: u64, (follower, leader): (usize, usize), welcome: &Welcome) {
         let now = self.steady(follower);
         let skips_truncation = self.bug == Some(Bug::SkipTruncation);
@@ -156,14 +158,17 @@ impl World {
         });
         let term = welcome.reign.map(|leader_info| leader_info.term);
         let (follower_end, leader_end) = (log.end, welcome.end);
-        self.trace(|| format!("n{follower} at {follower_end} follows n{leader} at {leader_end}, cut: {truncate_to:?}"));
+        self.trace(|| {
+            format!("n{follower} at {follower_end} follows n{leader} at {leader_end}, truncating to: {truncate_to:?}")
+        });
         if let Some(to) = truncate_to {
-            self.coverage.record("logs cut back");
+            self.coverage.record("logs truncated");
             self.push_input(follower, Input::Replication(LinkEvent::Truncate { to, term }));
         }
     }
 
-    /// A follower ends its link, and says when it is for good.
+    /// Closes a follower's link. If the cause is a gap before the start of the leader's log, which reconnecting cannot
+    /// fix, also notifies the follower's broker.
     fn on_link_closed(&mut self, id: u64, follower: usize, closed: &LinkCloseReason) {
         let term = self.nodes[follower].running.as_ref().and_then(|running| running.link_target.0);
         self.break_link(id);
@@ -182,7 +187,7 @@ impl World {
         }
         let term = running.link_target.0;
         if !running.machine.core.ha.is_following_in(term) {
-            self.coverage.record("frames from a term that is over");
+            self.coverage.record("frames from a stale term");
         }
         let incoming = match bytes.is_empty() {
             true => LinkEvent::Heartbeat,
@@ -191,7 +196,7 @@ impl World {
         self.push_input(follower, Input::Replication(incoming));
     }
 
-    /// What the tasks of its links do when something has changed.
+    /// Runs the member's link tasks after a state change and schedules their next poll.
     pub(super) fn run_links(&mut self, member: usize) -> Result<(), String> {
         let senders_deadline = self.run_senders(member)?;
         self.advance_handshake(member);
@@ -207,7 +212,7 @@ impl World {
         Ok(())
     }
 
-    /// Returns when one of them has something to do by itself.
+    /// Runs the leader's end of each link and returns the earliest deadline among them.
     fn run_senders(&mut self, member: usize) -> Result<Moment, String> {
         let now = self.steady(member);
         let Some(running) = &mut self.nodes[member].running else { return Ok(Moment(i64::MAX)) };
@@ -243,7 +248,7 @@ impl World {
         Ok(wake)
     }
 
-    /// The next step of a follower that agrees with its leader.
+    /// Advances the follower's handshake with its leader by one step.
     fn advance_handshake(&mut self, member: usize) {
         let Some(running) = &mut self.nodes[member].running else { return };
         let (log, id) = (running.log.clone(), running.link);
@@ -276,7 +281,7 @@ impl World {
         }
     }
 
-    /// Returns when it has something to do by itself.
+    /// Runs the follower's end of the link and returns its next deadline.
     fn run_follower(&mut self, member: usize) -> Moment {
         let never = Moment(i64::MAX);
         for _ in 0..4 {
@@ -285,7 +290,7 @@ impl World {
                 self.rng.percent(if self.is_fault_phase { self.scenario.stale_link_detection_percent } else { 70 });
             let Some(running) = &mut self.nodes[member].running else { return never };
             if running.link_target != running.target && detects_change {
-                // Another one leads.
+                // The leader or the term has changed.
                 match running.link {
                     Some(id) => self.break_link(id),
                     None => {
@@ -321,7 +326,7 @@ impl World {
         self.steady(member).plus(1)
     }
 
-    /// False while nobody is known who leads in the present term.
+    /// Tries to connect to the leader. Returns `false` if no leader is known for the current term.
     fn connect(&mut self, member: usize) -> bool {
         let now = self.steady(member);
         let Some(running) = &mut self.nodes[member].running else { return false };
@@ -353,20 +358,20 @@ impl World {
                 held: Default::default(),
             },
         );
-        self.coverage.record("links made");
+        self.coverage.record("links opened");
         self.send_link_message(id, true, LinkMessage::Hello(hello));
         true
     }
 }
 
-/// What its core is to hear of it.
+/// Resets the follower's link state. Returns a disconnect event for the core if the core knew about the link.
 fn reset_link(running: &mut RunningBroker, now: Moment) -> Option<Input> {
     running.follower.on_disconnected(now);
     (running.link, running.handshake) = (None, None);
     let has_moved = running.link_target != running.target;
     let disconnected = LinkEvent::Disconnected {
         leader: String::new(),
-        reason: "the link is gone".to_owned(),
+        reason: "the link is closed".to_owned(),
         leader_changed: has_moved,
     };
     std::mem::take(&mut running.has_followed).then_some(Input::Replication(disconnected))

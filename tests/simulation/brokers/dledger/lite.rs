@@ -1,4 +1,5 @@
-//! Worlds in which the clients of `lite/clients.rs` ask whoever leads, or believes so.
+//! Simulation of lite topics in a DLedger group. The clients in `lite/clients.rs` send their requests to a member that
+//! considers itself leader.
 
 use super::clients::RequestKind;
 use super::scenario::Fault;
@@ -34,11 +35,11 @@ impl World {
             }
         }
         let (command, purpose) = clients.next_request(now, is_healed);
-        self.trace(|| format!("n{member} is asked {} for {purpose:?}", command.code));
+        self.trace(|| format!("n{member} receives request {} for {purpose:?}", command.code));
         self.send_request(member, command, RequestKind::Lite((member, incarnation), purpose));
     }
 
-    /// Members with the same log have the same lite topics.
+    /// Checks that members that have dispatched the same log have the same lite topics.
     fn check_lite_topics(&self) -> Result<(), String> {
         let views = self.nodes.iter().flat_map(|node| &node.running).map(|running| running.machine.store.view());
         let mut known = std::collections::BTreeMap::new();
@@ -57,7 +58,7 @@ impl World {
 
 fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
     let mut world = new_world(seed, None);
-    // These take messages that no leader has let expire, or make the age of one uncertain.
+    // Exclude the faults that remove messages that no leader has expired, or that make a message's age uncertain.
     world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
     let mut clients = Clients::new(seed, bug);
     clients.deletes = seed % 3 == 2;
@@ -66,7 +67,7 @@ fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
     let outcome = run_world(&mut world).and_then(|_| world.check_lite_topics());
     let clients = world.lite.unwrap();
     match outcome {
-        // The run was cut short, so messages are still owed.
+        // A violation aborted the run, so skip the clients' final check: some messages are still undelivered.
         Err(violation) if violation.starts_with("at ") => Err(violation),
         outcome => clients.check().and(outcome).map(|()| clients),
     }
@@ -77,8 +78,8 @@ fn lite_seeds_of_a_group() {
     run_seeds(SEEDS, run);
 }
 
-/// A former leader has an offset that never reached the log. The next leader lets the lite topic expire, a send creates
-/// it again, and the former leader is elected again.
+/// A former leader has a consumer offset that never reached the log. The next leader expires the lite topic, a send
+/// creates it again, and the former leader is re-elected.
 #[test]
 fn an_unlogged_offset_does_not_outlive_its_lite_topic() {
     assert_eq!(run(100_019, None).err(), None);

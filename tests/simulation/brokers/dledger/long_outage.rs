@@ -1,11 +1,12 @@
-//! A member that was away longer than retention, in a world without other faults.
+//! Test of a member that is offline for longer than the retention period, with no other faults.
 
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
 
 use super::{SimEvent, World, new_world};
 use crate::disk::Crash;
 
-/// When it goes, when the others begin to delete, and when it is back at the latest.
+/// Time at which the member crashes. The others start deleting files at `DELETE_FROM`, and the member restarts by
+/// `RESTART_BY`.
 const CRASH_AT: i64 = 5_000;
 const DELETE_FROM: i64 = 7_500;
 const RESTART_BY: i64 = 11_000;
@@ -19,7 +20,7 @@ impl World {
                 return Ok(());
             }
         }
-        Err("nothing happens any more".to_owned())
+        Err("the event queue is empty".to_owned())
     }
 
     fn log_start(&self, member: usize) -> PhysicalOffset {
@@ -30,10 +31,11 @@ impl World {
     }
 }
 
-/// It begins its log anew where that of the others begins, and its queues go on with the same numbers.
+/// The member restarts its log at the start offset of the other logs, and its queues continue with the same offsets as
+/// theirs.
 #[test]
 fn dledger_member_offline_longer_than_retention_catches_up() {
-    // What is not synced or not dispatched is not deleted.
+    // Require SYNC_FLUSH, because retention does not delete data that is not yet flushed or dispatched.
     let is_suitable =
         |world: &World| world.scenario.is_sync_flush && (world.scenario.voters, world.scenario.machines) == (3, 3);
     let mut world = (0..).map(|seed| new_world(seed, None)).find(is_suitable).unwrap();
@@ -41,7 +43,7 @@ fn dledger_member_offline_longer_than_retention_catches_up() {
         (Vec::new(), None, false);
     world.is_fault_phase = false;
     let (offline, others) = (2, [0, 1]);
-    // All that is full is old enough to go.
+    // Backdate all files, so that every full file is old enough to be deleted.
     world.nodes.iter().for_each(|node| node.disk.set_now(0));
     world.schedule_initial_events();
     world.run_until(CRASH_AT).unwrap();
@@ -50,7 +52,11 @@ fn dledger_member_offline_longer_than_retention_catches_up() {
     world.event_queue.retain(|_, event| !matches!(event, SimEvent::Start { member } if *member == offline));
     world.run_until(DELETE_FROM).unwrap();
     while others.iter().any(|member| world.log_start(*member) <= end) {
-        assert!(world.now < RESTART_BY, "the others delete what comes next: {}", world.describe_members());
+        assert!(
+            world.now < RESTART_BY,
+            "the other members did not delete the data that the offline member needs next: {}",
+            world.describe_members()
+        );
         for member in others {
             world.nodes[member].running.as_mut().unwrap().machine.store.delete_expired();
             world.turn(member).unwrap();
@@ -59,18 +65,22 @@ fn dledger_member_offline_longer_than_retention_catches_up() {
     }
     world.schedule(0, SimEvent::Start { member: offline });
     while !(world.is_load_finished() && world.is_converged() && world.is_dispatched()) {
-        assert!(world.now < 60_000, "it does not catch up: {}", world.describe_members());
+        assert!(world.now < 60_000, "the restarted member did not catch up: {}", world.describe_members());
         world.run_until(world.now + 100).unwrap();
     }
     let [restarted, other] = [offline, 0].map(|member| world.nodes[member].running.as_ref().unwrap());
     assert!(world.log_start(offline) > end);
-    assert_eq!(restarted.machine.core.ha.dledger_member().unwrap().raft().suspected_log_loss(), None, "it is whole");
+    assert_eq!(
+        restarted.machine.core.ha.dledger_member().unwrap().raft().suspected_log_loss(),
+        None,
+        "the restarted member must not suspect log loss"
+    );
     for queue in [0, 1].map(QueueId) {
         let [restarted, other] =
             [restarted, other].map(|running| running.machine.store.view().queue_range("T", queue).max);
         assert!(
             restarted == other && restarted.0 > 0,
-            "queue {queue} goes on with the same numbers: {restarted} and {other}"
+            "queue {queue} must have the same nonzero max offset on both members: {restarted} and {other}"
         );
     }
 }

@@ -1,4 +1,5 @@
-//! A member of the group: its machine as the actor owns it, the ends of its links as their tasks do.
+//! A simulated group member: the state machine that the broker's actor owns in production, and the state that its
+//! replication tasks own.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -24,37 +25,37 @@ use super::Bug;
 use super::bug_injection::InjectionState;
 use crate::disk::SimDisk;
 
-/// Small files, so that a run crosses several.
+/// Size of a commit log file. It is small so that a run spans several files.
 pub const SEGMENT_BYTES: u64 = 16 * 1024;
-/// `raft.heartbeat_millis`, and between what an election time is drawn.
+/// Value of `raft.heartbeat_millis`. `ELECTION_MILLIS` is the range from which election timeouts are drawn.
 const HEARTBEAT_MILLIS: i64 = 50;
 const ELECTION_MILLIS: (i64, i64) = (300, 600);
-/// Member 0 takes requests here, the next one ten ports higher.
+/// Request port of member 0. Each further member listens ten ports higher.
 const PORT: usize = 10_911;
 
-/// What its link waits for before bytes may come.
+/// State of a follower's handshake, which must complete before log data is replicated.
 pub struct Handshake {
     pub truncate_to: Option<PhysicalOffset>,
     pub epochs: Epochs,
     pub leader_info: Option<LeaderInfo>,
-    /// The leader's, when it welcomed this link.
+    /// End offset of the leader's log when it accepted this link.
     pub leader_end: PhysicalOffset,
     pub refused: u64,
     pub is_adopting_epochs: bool,
 }
 
-/// Whom a log follows, in which term.
+/// The term and the index of the leader that a member replicates from.
 pub type FollowTarget = (Option<Term>, Option<usize>);
 
-/// A member that lives.
+/// One running incarnation of a member.
 pub struct RunningBroker {
     pub incarnation: u64,
     pub config: Arc<Broker>,
     pub machine: Machine,
-    /// What waits for its next turn, and how many requests are in it.
+    /// Inputs queued for the next turn. `requests_waiting` counts the requests among them.
     pub inputs: Inputs,
     pub requests_waiting: usize,
-    /// What links and the container know of it.
+    /// Log state as published to the replication tasks. `replication_status` is the status published to the container.
     pub log: LogState,
     pub replication_status: Option<CatchUpStatus>,
     last_request_id: u64,
@@ -62,36 +63,38 @@ pub struct RunningBroker {
     pub link: Option<u64>,
     pub handshake: Option<Handshake>,
     pub target: FollowTarget,
-    /// The target of the link that stands, or was tried last.
+    /// Target of the open link, or of the latest connection attempt.
     pub link_target: FollowTarget,
-    /// Whether its core has heard that it follows somebody.
+    /// Whether the core has been notified that it follows a leader over the current link.
     pub has_followed: bool,
-    /// Where whom it follows takes requests.
+    /// Index of the member that this follower sends its upstream requests to.
     pub source: Option<usize>,
-    /// The leader's ends of its links; whether the follower has said where it begins.
+    /// The leader's end of each link, by link ID: the sender, its term, and whether the follower has reported its start
+    /// offset.
     pub senders: BTreeMap<u64, (Sender, Option<Term>, bool)>,
-    /// What was seen of it: it led when its disk failed, it handed over, whom it knew as members.
+    /// Whether the member was leader when its disk failed. The next two fields record whether it was seen transferring
+    /// leadership, and the membership that it was last seen with.
     pub led_at_failure: bool,
     pub is_transferring_leadership: bool,
     pub membership_id: MembershipId,
-    /// Who voted when it was looked at last.
+    /// Voters at the previous invariant check.
     pub voters: Vec<usize>,
     pub(super) bug: Option<Bug>,
     pub(super) injection: InjectionState,
 }
 
-/// `dLegerPeers` with these members.
+/// Formats the `dLegerPeers` value for these members.
 pub fn peers(membership_id: impl Iterator<Item = usize>) -> String {
     let peers: Vec<String> = membership_id.map(|member| format!("n{member}-127.0.0.1:{}", 40_000 + member)).collect();
     peers.join(";")
 }
 
-/// Who takes requests at an address.
+/// Returns the index of the member that listens for requests at `address`.
 pub fn member_at(address: SocketAddr) -> usize {
     (usize::from(address.port()) - PORT) / 10
 }
 
-/// Where a member takes requests.
+/// Returns the address at which a member listens for requests.
 pub fn address(member: usize) -> SocketAddr {
     ([127, 0, 0, 1], u16::try_from(PORT + 10 * member).unwrap()).into()
 }
@@ -126,7 +129,7 @@ pub fn config(me: usize, peers: &str, config_lines: &str) -> Arc<Broker> {
 }
 
 impl RunningBroker {
-    /// Opens store, tables and promises.
+    /// Opens the store, the metadata tables and the Raft hard state.
     pub fn open(
         config: &Arc<Broker>,
         disk: &SimDisk,
@@ -169,25 +172,26 @@ impl RunningBroker {
         })
     }
 
-    /// Whether messages are its to number.
+    /// Returns whether this member is the leader, which assigns offsets to messages.
     pub fn is_leader(&self) -> bool {
         self.machine.core.ha.dledger_member().is_some_and(Member::is_leader)
     }
 
-    /// Whether the next one may be stopped, or get another disk: what `/readyz` says.
+    /// Returns the readiness that `/readyz` reports, which means that the next member may be stopped or get a new disk.
     pub fn is_ready(&self) -> bool {
         let has_leader = self.machine.core.ha.raft_status().is_some_and(|raft_status| raft_status.leader.is_some());
         has_leader && !self.replication_status.is_some_and(|replication_status| replication_status.is_catching_up())
     }
 
-    /// The number of the next request.
+    /// Allocates a request ID.
     pub fn next_request_id(&mut self) -> u64 {
         self.last_request_id += 1;
         self.last_request_id
     }
 }
 
-/// A member that lacks bytes votes as if it had them.
+/// Injects `Bug::VoteDespiteLogLoss`: clears the suspected log loss, so that the member votes as if it had all its
+/// data.
 fn vote_despite_log_loss(core: &mut Core, store: &Store, now: Now, seed: u64) {
     let Some(member) = core.ha.dledger_member() else { return };
     if member.raft().suspected_log_loss().is_none() {

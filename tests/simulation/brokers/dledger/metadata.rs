@@ -1,5 +1,7 @@
-//! Topics and groups: some who create, change and delete them, some who send to topics that are not there, some who look. And members that
-//! copy whole tables of whoever leads, or did a moment ago.
+//! Load and checks for topic and group metadata.
+//!
+//! Clients create, change, delete and query topics and groups, and send to topics that do not exist. Members fetch
+//! whole metadata tables from the current or a recent leader.
 
 use std::collections::BTreeMap;
 
@@ -21,19 +23,20 @@ use super::member::RunningBroker;
 use super::{SimEvent, World};
 use crate::brokers::invariants::durable_metadata::{ChangeHistory, MetadataChange};
 
-/// Few, so that each of them comes and goes.
+/// Number of topics. There are few topics and groups, so that each is created and deleted repeatedly.
 const TOPICS: u64 = 4;
 const GROUPS: u64 = 2;
-/// What an operator asks for has more queues than any topic that a message has made.
+/// Lower bound of the queue counts that an operator requests. It exceeds the queue count of any topic created by a
+/// send.
 const QUEUES_MIN: i64 = 10;
 
 #[derive(Default)]
 pub struct MetadataState {
     changes_requested: u64,
     histories: BTreeMap<String, ChangeHistory>,
-    /// Whoever led when somebody looked last: member, life, term.
+    /// Member, incarnation and term of the leader at the previous query.
     last_leadership: Option<(usize, u64, i32)>,
-    /// What members answered at the end.
+    /// Queue counts that the members returned in the final check, by topic or group name and member.
     observed: BTreeMap<(String, usize), Option<i64>>,
 }
 
@@ -46,7 +49,7 @@ fn names() -> Vec<String> {
     topics.chain((0..GROUPS).map(|number| format!("group-{number}"))).collect()
 }
 
-/// Makes a table of an answer.
+/// Function that parses a metadata table from a response body.
 type ParseTable = fn(&[u8]) -> Result<Fetched, String>;
 
 impl World {
@@ -74,7 +77,7 @@ impl World {
         self.metadata.changes_requested += 1;
         let number = self.metadata.changes_requested;
         let (change, command) = self.random_change(&name, i64::try_from(number).unwrap());
-        self.trace(|| format!("{name} {number}: {change:?} of n{member}"));
+        self.trace(|| format!("{name} change {number}: {change:?} sent to n{member}"));
         self.metadata.histories.entry(name.clone()).or_default().request(number, change);
         self.send_request(member, command, RequestKind::ChangeMetadata { name, number });
     }
@@ -115,16 +118,16 @@ impl World {
 
     pub(super) fn on_metadata_change_response(&mut self, name: &str, number: u64, response: &Command) {
         if response.code != response::SUCCESS {
-            return self.coverage.record("settings not acknowledged");
+            return self.coverage.record("metadata changes not acknowledged");
         }
-        self.trace(|| format!("{name} {number} is acknowledged"));
+        self.trace(|| format!("{name} change {number} is acknowledged"));
         let history = self.metadata.histories.entry(name.to_owned()).or_default();
         history.acknowledge(number);
         let is_deleted = history.is_deleted();
-        self.coverage.record(if is_deleted { "deletions acknowledged" } else { "settings acknowledged" });
+        self.coverage.record(if is_deleted { "deletions acknowledged" } else { "metadata changes acknowledged" });
     }
 
-    /// Somebody looks at a leader that is sure to be one; at a new one for everything.
+    /// Queries a leader that may accept writes for a random topic or group. A new leader is queried for all of them.
     pub(super) fn query_leader_metadata(&mut self) {
         if self.is_load_finished() {
             return;
@@ -135,7 +138,7 @@ impl World {
         let is_new = self.metadata.last_leadership != self.leadership_id(leader);
         self.metadata.last_leadership = self.leadership_id(leader);
         if is_new {
-            self.coverage.record("new leaders looked at");
+            self.coverage.record("new leaders queried");
             return names.into_iter().for_each(|name| self.query_metadata(leader, name, true));
         }
         let name = names[usize::try_from(self.rng.below(names.len() as u64)).unwrap()].clone();
@@ -180,21 +183,25 @@ impl World {
                 let group: SubscriptionGroupConfig = json::from_java(&body).map_err(|error| error.to_string())?;
                 Some(i64::from(group.retry_queue_nums))
             }
-            (code, _) => return Err(format!("n{member} answers {code} {:?} about {name}", response.remark)),
+            (code, _) => {
+                return Err(format!("n{member} responded with {code} {:?} to a query for {name}", response.remark));
+            }
         };
         if !is_leader {
             self.metadata.observed.insert((name.to_owned(), member), observed);
             return Ok(());
         }
         if !self.may_write(member) {
-            // It was when it was asked.
+            // The member was leader when the query was sent, but may no longer accept writes, so its response may be
+            // stale.
             return Ok(());
         }
-        self.coverage.record("settings looked at");
+        self.coverage.record("metadata queries checked");
         self.metadata.histories.entry(name.to_owned()).or_default().check(name, member, observed)
     }
 
-    /// A member copies the tables of whom it follows, or of somebody else who says that it leads; the copy may be old when it is there.
+    /// Makes a random member fetch the metadata tables from its leader, or from another member that claims to be
+    /// leader. The tables may be stale when they arrive.
     pub(super) fn sync_random_metadata(&mut self) {
         let pause = 20 + self.random_below(400);
         self.schedule(pause, SimEvent::SyncMetadata);
@@ -204,14 +211,15 @@ impl World {
         self.sync_metadata_from(source, member);
     }
 
-    /// As soon as a member knows whom it follows, too.
+    /// Makes `member` fetch the metadata tables from `source`. This also runs as soon as a member learns of a new
+    /// leader.
     pub(super) fn sync_metadata_from(&mut self, source: usize, member: usize) {
         let Some(incarnation) = self.nodes[member].running.as_ref().map(|running| running.incarnation) else { return };
         let leads = self.nodes[source].running.as_ref().is_some_and(RunningBroker::is_leader);
         if !leads || source == member {
             return;
         }
-        self.coverage.record("tables copied");
+        self.coverage.record("metadata tables fetched");
         let tables: [(i32, ParseTable); 3] = [
             (
                 request::GET_ALL_TOPIC_CONFIG,
@@ -244,7 +252,7 @@ impl World {
         Ok(())
     }
 
-    /// The leader's members.
+    /// Returns the members in the current leader's membership.
     fn current_members(&self) -> Vec<usize> {
         let leader = (0..self.nodes.len()).find(|member| self.may_write(*member));
         let running = leader.and_then(|leader| self.nodes[leader].running.as_ref());
@@ -252,14 +260,15 @@ impl World {
         group.map(|group| group.raft().membership().members().map(|id| id.0 as usize).collect()).unwrap_or_default()
     }
 
-    /// Whether all members of the group have dispatched what they have.
+    /// Returns whether all members of the group have dispatched their entire logs.
     pub(super) fn is_dispatched(&self) -> bool {
         let is_dispatched =
             |running: &RunningBroker| running.machine.store.view().dispatched() == running.machine.store.written();
         self.current_members().into_iter().all(|member| self.nodes[member].running.as_ref().is_some_and(is_dispatched))
     }
 
-    /// At the end: the leader has what was acknowledged, and all its members have what it has, the queues of their topics too.
+    /// Checks at the end of a run that the leader has all acknowledged changes, and that every member has the same
+    /// topics, groups and queue offsets as the leader.
     pub(super) fn check_metadata(&mut self) -> Result<(), String> {
         let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return Ok(()) };
         let members = self.current_members();
@@ -285,10 +294,10 @@ impl World {
         Ok(())
     }
 
-    /// Where queue 0 of a topic ends, as far as a member knows.
+    /// Returns the max offset of queue 0 of `topic` on `member`.
     fn first_queue_max_offset(&self, member: usize, topic: &str) -> Option<i64> {
         let ends = self.nodes[member].running.as_ref()?.machine.store.view().queue_ends().ends;
-        // A damaged message may have been its newest.
+        // Ignore the offset after a corruption, because the corrupt message may have been the last one in the queue.
         ends.get(topic)?.get(&0).copied().filter(|_| !self.corruption.has_occurred())
     }
 }
@@ -316,7 +325,7 @@ fn parse_topics(body: &[u8]) -> Result<Fetched, String> {
     json::from_java(body).map(Fetched::Topics).map_err(|error| error.to_string())
 }
 
-/// They count as newer than whatever is known.
+/// Parses a topic table and marks it as newer than any other, which injects `Bug::AdoptStaleMetadata`.
 fn parse_topics_as_newest(body: &[u8]) -> Result<Fetched, String> {
     let mut table: TopicConfigTable = json::from_java(body).map_err(|error| error.to_string())?;
     table.data_version.state_version = i64::MAX;

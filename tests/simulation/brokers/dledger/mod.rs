@@ -1,22 +1,32 @@
-//! Members of a DLedger group in a world of their own: the product's cores, stores, senders and followers, and Raft's envelopes.
+//! Simulation of a DLedger group. It runs the product's cores, stores, replication senders and followers, and Raft.
 //!
 //! ```text
-//! seed -> draws.rs (members, flush, which faults, how often)
-//!   member.rs, turn.rs   a member, and one turn of its machine with all that has come     effects.rs  what turns leave goes its ways
-//!   envelopes.rs, links.rs envelopes are lost, doubled, late; links carry slowly, and stand when their term is over
-//!   faults.rs            members die, with or without their page cache, or are stopped; ways are cut; disks fail and fill up; clocks are wrong
-//!   losses.rs, damage.rs, cleaning.rs   what disks and people do to a log: lost with the power, a turned bit, deleted files, retention
-//!   operators.rs, replacing.rs          members come and go, other leaders are wanted, one disk after the other is replaced, a path is wrong
-//!   clients.rs, delayed.rs, settings.rs producers, consumers, makers of topics and groups
-//!   bugs.rs, mistakes.rs                planted mistakes
-//! then all heals, and the logs of all members must become equal
+//! seed -> scenario.rs (members, flush mode, kinds and frequency of faults)
+//!   member.rs, turn.rs, effects.rs      a member, one turn of its state machine, and the effects of that turn
+//!   raft_messages.rs                    Raft messages are lost, duplicated or delayed
+//!   links.rs                            replication links are slow, and stay open after their term has ended
+//!   faults.rs                           crashes with or without page cache loss, suspensions, partitions,
+//!                                       failing and full disks, wrong clocks
+//!   data_loss.rs, corruption.rs         power failures, flipped bits, deleted files
+//!   retention.rs                        commit log files expire
+//!   operators.rs, disk_replacement.rs   membership changes, leader transfers, disk replacement, a wrong store path
+//!   clients.rs, delayed.rs, metadata.rs producers, consumers, topic and group changes
+//!   bugs.rs, bug_injection.rs           injected bugs
+//! then all faults heal, and the logs of all members must converge
 //! ```
 //!
-//! Looked at after every turn: a term has one leader in one life; votes and terms are on disk before they are told, and never go back; what
-//! one member holds as committed every other one holds, byte for byte, for ever, and a majority of the voters has it on disk; nothing
-//! is shown above; one member at a time takes writes; a member ends by its own disk only; delayed messages come at their time (`invariants/`).
+//! These invariants (see `invariants/`) are checked after every turn:
 //!
-//! `SIM_SEED=n cargo test --test simulation dledger_seeds` repeats one seed, `SIM_SEEDS=n` (from `SIM_FROM`) runs so many.
+//! - Each term has one leader, in one incarnation.
+//! - Votes and terms are saved to disk before they are sent, and never regress.
+//! - Committed data is identical on all members, never changes, and is on disk on a majority of the voters.
+//! - Uncommitted data is not visible to consumers.
+//! - Only one member at a time accepts writes.
+//! - A member fails only because of an error of its own disk.
+//! - Delayed messages are delivered on time.
+//!
+//! `SIM_SEED=n cargo test --test simulation dledger_seeds` repeats seed `n`. `SIM_SEEDS=n` runs `n` seeds, starting at
+//! `SIM_FROM`.
 
 mod bug_injection;
 mod bugs;
@@ -79,20 +89,21 @@ use metadata::MetadataState;
 use scenario::Scenario;
 use turn::FileWrite;
 
-/// Noon of some day.
+/// Arbitrary wall clock time at which every run starts.
 const START_MILLIS: i64 = 1_700_000_000_000;
-/// How long faults happen, how long there is load after them, and how long everything may take to heal.
+/// Duration of the fault phase. After it, the load continues for `LOAD_MILLIS`, and the group must recover within
+/// `HEAL_MILLIS`.
 const FAULTS_MILLIS: i64 = 10_000;
 const LOAD_MILLIS: i64 = 2_000;
 const HEAL_MILLIS: i64 = 25_000;
 
 enum SimEvent {
-    /// A member takes what has come since its last turn.
+    /// A member processes the inputs that arrived since its previous turn.
     Turn {
         member: usize,
         incarnation: u64,
     },
-    /// The tasks of its links look at their clocks.
+    /// A member's link tasks check their timers.
     PollLinks {
         member: usize,
         incarnation: u64,
@@ -143,13 +154,13 @@ enum SimEvent {
         level: usize,
         from: QueueOffset,
     },
-    /// A broker reads its store for itself.
+    /// A broker scans its store for an internal task.
     Scan {
         member: usize,
         incarnation: u64,
         scan: Arc<dyn Scan>,
     },
-    /// A request of a member comes to another one.
+    /// A request from one member arrives at another.
     MemberCall {
         to: usize,
         command: Command,
@@ -192,30 +203,31 @@ struct Node {
     disk: SimDisk,
     running: Option<RunningBroker>,
     incarnations: u64,
-    /// Thousandths by which its steady clock is faster.
+    /// Rate by which the monotonic clock runs fast, in parts per thousand.
     drift: i64,
-    /// How far its wall clock is ahead, from when on; the newest last.
+    /// History of wall clock offsets as `(start time, offset)`, oldest first.
     clock_offsets: Vec<(i64, i64)>,
-    /// When its next turn comes, and when the tasks of its links look.
+    /// Time of the next scheduled turn. `next_link_poll_at` is the time of the next poll of the link tasks.
     next_turn_at: Option<i64>,
     next_link_poll_at: Option<i64>,
-    /// Nobody starts it before.
+    /// Earliest time at which the member may be restarted.
     down_until: i64,
-    /// Nothing happens to it before.
+    /// Time until which the process is suspended and its events are deferred.
     suspended_until: i64,
-    /// What it has shown as committed in this life, and of its queues.
+    /// Commit offset last observed in this incarnation. `visible_ends` holds the observed end offsets of its queues.
     committed: PhysicalOffset,
     visible_ends: VisibleEnds,
-    /// The queues as they were looked at last.
+    /// Offset ranges of the queues at the previous check.
     ranges: [Range; QUEUES],
-    /// The end of its log that would survive what may happen to it; of a member that is dead, when it died.
+    /// End of the log that counts as durable in this flush mode. For a crashed member, this is the value at the crash.
     durable_end: PhysicalOffset,
-    /// Its promises as they are on disk, and whether newer ones are on their way there.
+    /// Raft hard state on disk. `is_saving` is set while a newer state is being written.
     saved_state: HardState,
     is_saving: bool,
-    /// Errors of its disk before this life.
+    /// Number of disk errors before the current incarnation started.
     errors_before: u64,
-    /// What it had acknowledged when it lost some of it; its leader may count on that until it hears from the new life.
+    /// Offset that the member had acknowledged before it lost data. Its leader may rely on this offset until the new
+    /// incarnation contacts it.
     acknowledged_before_loss: PhysicalOffset,
 }
 
@@ -225,13 +237,13 @@ struct World {
     last_id: u64,
     nodes: Vec<Node>,
     links: BTreeMap<u64, Link>,
-    /// Ways that are cut, and those on which envelopes alone are lost.
+    /// One-way partitions as `(from, to)`. `raft_blocked` holds the directions in which only Raft messages are dropped.
     partitioned: BTreeSet<(usize, usize)>,
     raft_blocked: BTreeSet<(usize, usize)>,
-    /// How much longer bytes of a link take on a way.
+    /// Additional latency of replication links, by `(from, to)`.
     extra_latency: BTreeMap<(usize, usize), i64>,
     rng: SimRng,
-    /// Decides what members lose of what they have acknowledged.
+    /// Separate random number generator for the faults that lose acknowledged data.
     loss_rng: SimRng,
     scenario: Scenario,
     clients: Clients,
@@ -298,7 +310,7 @@ fn run_world(world: &mut World) -> Result<Coverage, String> {
     world.trace(|| format!("{:?}", world.scenario));
     world.schedule_initial_events();
     while let Some(((at, _), event)) = world.event_queue.pop_first() {
-        // To take a disk away is a fault, and five of them in turn go on long after the others.
+        // A disk replacement counts as a fault, and replacing five disks in turn lasts well beyond the fault phase.
         if at > FAULTS_MILLIS.max(world.disk_replacement.last_at) + HEAL_MILLIS {
             break;
         }
@@ -313,11 +325,12 @@ fn run_world(world: &mut World) -> Result<Coverage, String> {
             return Ok(std::mem::take(&mut world.coverage));
         }
     }
-    Err(format!("the logs did not become equal: {}", world.describe_members()))
+    Err(format!("the logs did not converge: {}", world.describe_members()))
 }
 
 impl Node {
-    /// A machine that votes at first, or one that is told who belongs to the group when it is taken in.
+    /// Creates an initial voter, or a spare that is configured as a learner and receives the membership when it is
+    /// added.
     fn new(member: usize, scenario: &Scenario, flush: &str, rng: &mut SimRng) -> Node {
         let is_spare = member >= scenario.voters;
         let count = if is_spare { scenario.machines } else { scenario.voters };
@@ -346,12 +359,12 @@ impl Node {
         }
     }
 
-    /// How far its wall clock is ahead.
+    /// Returns the number of milliseconds by which the node's wall clock is ahead.
     fn clock_offset(&self) -> i64 {
         self.clock_offsets.last().map_or(0, |(_, offset)| *offset)
     }
 
-    /// How far it was at any time since then.
+    /// Returns every wall clock offset that has been in effect since the time `since`.
     fn clock_offsets_since(&self, since: i64) -> impl Iterator<Item = i64> {
         let before = self.clock_offsets.iter().rposition(|(from, _)| *from <= since).unwrap_or(0);
         self.clock_offsets[before..].iter().map(|(_, offset)| *offset)
@@ -361,7 +374,7 @@ impl Node {
         self.config.store.root.join("raftState")
     }
 
-    /// Its promises, as it would find them.
+    /// Reads the Raft hard state from disk, as a restart would.
     fn read_hard_state(&self) -> Result<Option<HardState>, String> {
         let Some(content) = self.disk.content(&self.state_file()) else { return Ok(None) };
         HardState::from_file(&String::from_utf8_lossy(&content)).map(Some).map_err(|error| error.to_string())
@@ -393,14 +406,14 @@ impl World {
         Millis(START_MILLIS + self.now)
     }
 
-    /// What a member's clocks say.
+    /// Returns the readings of a member's wall clock and monotonic clock.
     fn clocks(&self, member: usize) -> Now {
         let wall = self.wall().plus(self.nodes[member].clock_offset());
         let steady = if self.bug == Some(Bug::TrustWallClock) { Moment(wall.0) } else { self.steady(member) };
         Now { wall, steady }
     }
 
-    /// A member's own steady clock.
+    /// Returns the reading of a member's monotonic clock, including its drift.
     fn steady(&self, member: usize) -> Moment {
         Moment(self.now + self.now * self.nodes[member].drift / 1_000)
     }
@@ -422,12 +435,12 @@ impl World {
         self.nodes[member].running.as_ref().is_some_and(|running| running.incarnation == incarnation)
     }
 
-    /// Whether no client asks for anything any more.
+    /// Returns whether the period in which clients generate load is over.
     fn is_load_finished(&self) -> bool {
         self.now > FAULTS_MILLIS + LOAD_MILLIS
     }
 
-    /// Whether a member would take a write.
+    /// Returns whether the member would accept a write now.
     fn may_write(&self, member: usize) -> bool {
         let is_active = self.nodes[member].suspended_until <= self.now;
         self.nodes[member].running.as_ref().filter(|running| is_active && running.is_leader()).is_some_and(|running| {
@@ -440,7 +453,7 @@ impl World {
         })
     }
 
-    /// Whether all that goes on beside the load has come to its end.
+    /// Returns whether all additional workloads and repairs have finished.
     fn is_done(&self) -> bool {
         self.delayed_messages.is_empty()
             && self.lite.as_ref().is_none_or(crate::brokers::lite::clients::Clients::is_done)
@@ -458,7 +471,7 @@ impl World {
         self.push_input(member, Input::Event(event));
     }
 
-    /// Whom it happens to, if that is one member.
+    /// Returns the member that an event applies to, if it applies to exactly one.
     fn target_member(&self, event: &SimEvent) -> Option<usize> {
         match event {
             SimEvent::Turn { member, .. }
@@ -598,12 +611,12 @@ impl World {
         let running = match RunningBroker::open(&node.config, &node.disk, (node.incarnations, bug), now, seed) {
             Ok(running) => running,
             Err(reason) if node.disk.error_count() == node.errors_before => {
-                return Err(format!("n{member} does not start: {reason}"));
+                return Err(format!("n{member} failed to start: {reason}"));
             }
             Err(reason) => {
                 node.disk.crash(Crash::Process);
-                self.trace(|| format!("n{member} does not start: {reason}"));
-                self.coverage.record("starts refused by the disk");
+                self.trace(|| format!("n{member} failed to start: {reason}"));
+                self.coverage.record("starts failed by disk errors");
                 let pause = 100 + self.random_below(500);
                 self.schedule(pause, SimEvent::Start { member });
                 return Ok(());
@@ -611,7 +624,7 @@ impl World {
         };
         (node.committed, node.visible_ends, node.is_saving) = (PhysicalOffset(0), VisibleEnds::default(), false);
         node.ranges = [Range::default(); QUEUES];
-        let saved_state = node.read_hard_state()?.ok_or(format!("n{member} starts without a file of promises"))?;
+        let saved_state = node.read_hard_state()?.ok_or(format!("n{member} started without a Raft state file"))?;
         durable_hard_state::check_monotone(&node.saved_state, &saved_state)?;
         node.saved_state = saved_state;
         let (first, written) = running.machine.store.view().log_range();

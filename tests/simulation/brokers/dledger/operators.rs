@@ -1,4 +1,5 @@
-//! Operators: members come and go, another one is to lead. All of it through `updateBrokerConfig`, as `mqadmin` does it.
+//! Simulated operators who add and remove members and transfer leadership. Like `mqadmin`, they use
+//! `updateBrokerConfig`.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -25,7 +26,7 @@ impl World {
             (true, _) if roll < 40 => preferred = Some(id),
             (true, _) if voters.len() > 1 => {
                 voters.remove(&id);
-                self.coverage.record(if other == leader { "leaders removed" } else { "operators' wishes" });
+                self.coverage.record(if other == leader { "leaders removed" } else { "operator reconfigurations" });
             }
             (false, true) if roll < 70 => {
                 learners.remove(&id);
@@ -42,7 +43,7 @@ impl World {
         let learners: Vec<String> = learners.iter().map(ToString::to_string).collect();
         text += &format!("raft.learners={}\n", learners.join(";"));
         text += &format!("preferredLeaderId={}\n", preferred.map(|id| id.to_string()).unwrap_or_default());
-        self.trace(|| format!("an operator wants of n{leader}: {}", text.replace('\n', " ")));
+        self.trace(|| format!("an operator reconfigures n{leader}: {}", text.replace('\n', " ")));
         let command =
             Command { code: request::UPDATE_BROKER_CONFIG, body: text.into_bytes().into(), ..Command::default() };
         self.send_request(leader, command, RequestKind::UpdateConfig);

@@ -1,4 +1,4 @@
-//! What is looked at after every step, and at the end.
+//! Invariant checks that run after every turn and at the end of a run.
 
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer::raft;
@@ -10,7 +10,7 @@ use super::member::RunningBroker;
 use crate::brokers::invariants::quorum;
 
 impl World {
-    /// The invariants, as far as this member can break them.
+    /// Checks the invariants that a turn of this member could have violated.
     pub(super) fn check_invariants(&mut self, member: usize) -> Result<(), String> {
         self.check_role(member)?;
         self.check_commits(member)?;
@@ -24,7 +24,9 @@ impl World {
 
     fn check_role(&mut self, member: usize) -> Result<(), String> {
         let Some(running) = &self.nodes[member].running else { return Ok(()) };
-        let Some(group) = running.machine.core.ha.dledger_member() else { return Err("no member".to_owned()) };
+        let Some(group) = running.machine.core.ha.dledger_member() else {
+            return Err("the broker is not a DLedger member".to_owned());
+        };
         if group.raft().role() != raft::Role::Leader {
             return Ok(());
         }
@@ -44,12 +46,13 @@ impl World {
             self.coverage.record("memberships");
         }
         if group.raft().successor().is_some() && !std::mem::replace(&mut running.is_transferring_leadership, true) {
-            self.coverage.record("leaders handed over");
+            self.coverage.record("leadership transfers");
         }
         Ok(())
     }
 
-    /// What a member has committed is what everybody has, and when it leads a majority holds it.
+    /// Checks that the member's committed data matches that of all other members. For a leader, also checks that a
+    /// majority has the data.
     fn check_commits(&mut self, member: usize) -> Result<(), String> {
         let is_sync_flush = self.scenario.is_sync_flush;
         let node = &mut self.nodes[member];
@@ -60,12 +63,13 @@ impl World {
         if committed < node.committed {
             return Err(format!("n{member} had committed {} and has {committed} now", node.committed));
         }
-        // What has expired was committed.
+        // Data before the start of the log has expired, so it counts as committed.
         if confirmed > committed.max(running.machine.store.view().log_range().0) {
-            return Err(format!("n{member} shows {confirmed}, but only {committed} is committed"));
+            return Err(format!("n{member} exposes data up to {confirmed}, but only {committed} is committed"));
         }
         let view = running.machine.store.view();
-        // Retention takes the beginning, and a log may begin late.
+        // Skip data before the start of the log: retention deletes old files, and a replica may start at a nonzero
+        // offset.
         let mut at = node.committed.max(view.log_range().0);
         let has_grown = at < committed;
         while at < committed {
@@ -85,7 +89,8 @@ impl World {
         if has_grown && leads { self.check_quorum(member, committed) } else { Ok(()) }
     }
 
-    /// A majority of the voters has what is committed; of those of before the turn, if it has changed them.
+    /// Checks that a majority of the voters has the committed data. If the turn changed the voters, a majority of the
+    /// previous voters is also sufficient.
     fn check_quorum(&mut self, leader: usize, committed: PhysicalOffset) -> Result<(), String> {
         let Some(running) = &self.nodes[leader].running else { return Ok(()) };
         let check = |voters: &[usize]| {
@@ -96,7 +101,7 @@ impl World {
             .or_else(|error| if running.voters.is_empty() { Err(error) } else { check(&running.voters) })
     }
 
-    /// How far a member holds its log, if what it has below `end` is what was agreed on there; else nothing.
+    /// Returns the durable end of a member's log, or 0 if its bytes just before `end` differ from the committed log.
     fn matching_log_end(&self, member: usize, end: PhysicalOffset) -> i64 {
         let node = &self.nodes[member];
         let Some(running) = &node.running else { return node.durable_end.0.max(node.acknowledged_before_loss.0) };
@@ -125,16 +130,20 @@ impl World {
         let view = running.machine.store.view();
         for (queue, known) in (0..).zip(&mut node.ranges) {
             let range = view.queue_range(TOPIC, QueueId(queue));
-            // A copy that began late shows what it was told of a queue only while it leads.
+            // A replica whose log starts at a nonzero offset exposes the queue offsets that it fetched only while it is
+            // leader.
             if range.max.0 == 0 || std::mem::replace(known, range) == range {
                 continue;
             }
             let last = view.queue_unit(TOPIC, QueueId(queue), QueueOffset(range.max.0 - 1), ReadMode::Blocking);
             let last = last.map_err(|error| format!("{error:?}"))?;
             if last.is_none() && range.min < range.max && !self.corruption.has_occurred() {
-                return Err(format!("n{member} has no unit before {} of queue {queue}", range.max));
+                return Err(format!(
+                    "n{member} has no consume queue entry before offset {} of queue {queue}",
+                    range.max
+                ));
             }
-            // What has expired was committed.
+            // A missing entry has expired, so it counts as committed.
             let last = last.map_or(0, |unit| unit.physical.0);
             node.visible_ends
                 .observe(queue, range.max.0, last, node.committed.0.max(1))
@@ -143,7 +152,8 @@ impl World {
         Ok(())
     }
 
-    /// One leads, all its members have its log, its members and its commit offset, and nobody waits.
+    /// Returns whether there is a leader, all members have its log end, commit offset and membership, and no request is
+    /// pending.
     pub(super) fn is_converged(&self) -> bool {
         let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return false };
         let state = |member: usize| {
@@ -157,10 +167,10 @@ impl World {
             && leader_state.2.members().all(|member| state(member.0 as usize).as_ref() == Some(&leader_state))
     }
 
-    /// For people.
+    /// Describes the state of all members for a failure message.
     pub(super) fn describe_members(&self) -> String {
         let end = |(member, node): (usize, &super::Node)| {
-            let Some(running) = &node.running else { return format!("n{member} is dead") };
+            let Some(running) = &node.running else { return format!("n{member} is down") };
             let group = running
                 .machine
                 .core
@@ -171,7 +181,7 @@ impl World {
             format!("n{member} written {written} committed {committed} {group:?}")
         };
         let describe_members: Vec<String> = self.nodes.iter().enumerate().map(end).collect();
-        format!("{}; {} wait", describe_members.join("; "), self.clients.waiting.len())
+        format!("{}; {} requests pending", describe_members.join("; "), self.clients.waiting.len())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Worlds in which the client of `pops/admin.rs` asks whoever leads.
+//! Simulation of POP administration in a DLedger group. The client in `pops/admin.rs` sends its requests to the leader.
 
 use super::clients::RequestKind;
 use super::scenario::Fault;
@@ -17,7 +17,7 @@ impl World {
             return;
         }
         if let Some((request, command)) = client.next_request(now, is_finishing) {
-            self.trace(|| format!("n{member} is asked for {} {:?}", command.code, command.ext));
+            self.trace(|| format!("n{member} receives request {} {:?}", command.code, command.ext));
             self.send_request(member, command, RequestKind::PopAdmin(request));
         }
     }
@@ -25,7 +25,7 @@ impl World {
 
 fn run(seed: u64) -> Result<AdminClient, String> {
     let mut world = new_world(seed, None);
-    // As for the consumers of `pops.rs`.
+    // Exclude these faults for the reasons given in `pops.rs`.
     world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
     world.pop_admin = Some(AdminClient::new(seed, None));
     world.schedule(500, SimEvent::AdministerPops);
@@ -42,7 +42,7 @@ fn pop_admin_seeds_of_a_group() {
     run_seeds(SEEDS, run);
 }
 
-/// The operator skips at a new leader that has not dispatched the log of its predecessor yet.
+/// The operator skips the backlog on a new leader that has not yet dispatched its predecessor's log.
 #[test]
 fn an_offset_skip_covers_messages_acknowledged_by_an_earlier_leader() {
     assert_eq!(run(8).err(), None);

@@ -1,4 +1,5 @@
-//! Worlds in which the consumers of `pops/consumers.rs` ask whoever leads, or believes so.
+//! Simulation of POP consumption in a DLedger group. The consumers in `pops/consumers.rs` send most requests to a
+//! member that considers itself leader.
 
 use super::clients::RequestKind;
 use super::scenario::Fault;
@@ -21,14 +22,15 @@ impl World {
         }
         let (command, purpose) =
             if sends && !is_load_finished { consumers.send() } else { consumers.consume(now, !self.is_fault_phase) };
-        self.trace(|| format!("n{member} is asked for {purpose:?}"));
+        self.trace(|| format!("n{member} receives a request for {purpose:?}"));
         self.send_request(member, command, RequestKind::Pop(purpose));
     }
 }
 
 fn run(seed: u64, bug: Option<PopBug>) -> Result<Consumers, String> {
     let mut world = new_world(seed, None);
-    // Invisible times go from one leader to the next by the wall clock, and what nobody has popped is lost with its record.
+    // Exclude clock jumps, because invisibility deadlines pass between leaders as wall clock times. Exclude corruption
+    // and retention, because they can destroy a message before it is popped.
     world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
     world.pops = Some(Consumers::new(seed, bug));
     world.schedule(500, SimEvent::Pop);

@@ -1,4 +1,5 @@
-//! Envelopes of members: what they say is on their disk; then they are lost, doubled or late.
+//! Simulated transport for Raft messages. It checks each message against the sender's saved hard state, and may then
+//! drop, duplicate or delay it.
 
 use mqcontainer::protocol::raft::{MemberId, Message};
 
@@ -19,14 +20,14 @@ impl World {
             self.coverage.record(if is_new { "votes given" } else { "votes repeated" });
             if is_new && candidate != from && self.is_fault_phase && self.rng.percent(self.scenario.voter_kill_percent)
             {
-                // What it has promised must bind its next life.
+                // Kill the voter to check that its next incarnation honors the vote.
                 let latency = self.random_below(20);
                 self.coverage.record("voters killed after a vote");
                 self.schedule(latency, SimEvent::Kill { member: from });
             }
         }
         if to >= self.nodes.len() || self.partitioned.contains(&(from, to)) || self.raft_blocked.contains(&(from, to)) {
-            self.coverage.record("envelopes lost");
+            self.coverage.record("Raft messages lost");
             return Ok(());
         }
         let copies = match self.is_fault_phase {
@@ -35,14 +36,14 @@ impl World {
             _ => 1,
         };
         match copies {
-            0 => self.coverage.record("envelopes lost"),
-            2 => self.coverage.record("envelopes doubled"),
+            0 => self.coverage.record("Raft messages lost"),
+            2 => self.coverage.record("Raft messages duplicated"),
             _ => {}
         }
         for _ in 0..copies {
             let is_late = self.is_fault_phase && self.rng.percent(self.scenario.late_percent);
             if is_late {
-                self.coverage.record("envelopes late");
+                self.coverage.record("Raft messages delayed");
             }
             let latency = 1 + self.random_below(if is_late { 700 } else { 15 });
             self.schedule(latency, SimEvent::RaftMessage { from, to, message: message.clone() });

@@ -1,17 +1,18 @@
-//! Retention at any moment: members delete files of their logs, whatever else they do. Whoever is away meanwhile may be away for longer than retention.
+//! Retention as a fault: members delete commit log files at arbitrary times. A member that is down meanwhile may miss
+//! data that the others no longer have.
 
 use mqcontainer::protocol::ids::PhysicalOffset;
 
 use super::member::SEGMENT_BYTES;
 use super::{START_MILLIS, World};
 
-/// Long enough ago for any `fileReservedTime` of these members, whatever their clocks say.
+/// A modification time old enough to exceed every member's `fileReservedTime`, even with a wrong clock.
 const EXPIRED_MILLIS: i64 = START_MILLIS - 1_000 * 3_600_000;
-/// Files of the log that are younger, at the most.
+/// Upper bound on the number of recent commit log files that are left unexpired.
 const UNEXPIRED_FILES_MAX: u64 = 5;
 
 impl World {
-    /// One member cleans, or all that live.
+    /// Expires and deletes old commit log files on `member` or, at random, on all running members.
     pub(super) fn run_retention(&mut self, member: usize) {
         let on_all_members = self.rng.percent(60);
         let unexpired_files = usize::try_from(self.rng.below(UNEXPIRED_FILES_MAX)).unwrap();
@@ -33,7 +34,7 @@ impl World {
             running.machine.store.delete_expired();
             self.trace(|| format!("the log of n{member} has expired up to {expired:?}"));
             self.schedule_turn(member, 0);
-            self.coverage.record("logs cleaned");
+            self.coverage.record("retention runs");
         }
     }
 }

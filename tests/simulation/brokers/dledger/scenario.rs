@@ -1,43 +1,43 @@
-//! What a seed decides once.
+//! Scenario parameters, which are derived from the seed once per run.
 
 use crate::disk::SimRng;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The process of a member dies.
+    /// A member's process crashes.
     KillProcess,
-    /// Its machine loses its power.
+    /// A member's machine loses power.
     PowerLoss,
-    /// It is stopped and goes on later.
+    /// A member's process is suspended and resumes later.
     Suspend,
-    /// One way between two machines is cut, for envelopes and links.
+    /// One direction between two machines is blocked, for both Raft messages and replication.
     PartitionOneWay,
-    /// All ways of one machine are cut.
+    /// A machine is partitioned from all others.
     Isolate,
-    /// Envelopes of a member are lost, its links stand.
+    /// A member's Raft messages are dropped while its replication links stay open.
     DropRaftMessages,
-    /// A link carries slowly.
+    /// A replication link gets additional latency.
     SlowLink,
-    /// A link breaks.
+    /// A replication link breaks.
     BreakLink,
-    /// The next write or sync of its disk fails.
+    /// The next write or fsync on a member's disk fails.
     FailDiskOnce,
-    /// Its disk takes no writes until somebody replaces it.
+    /// A member's disk fails persistently until it is repaired.
     BreakDisk,
-    /// Its disk is full for a while.
+    /// A member's disk is full for a while.
     FillDisk,
-    /// All ways are open again.
+    /// All partitions heal.
     HealPartitions,
-    /// A bit of its log turns while it is down.
+    /// A bit flips in a member's commit log while the member is down.
     FlipBit,
-    /// Somebody deletes its queues, its index or its checkpoint.
+    /// A member's consume queues, index or checkpoint are deleted.
     DeleteDerivedFiles,
-    /// The oldest files of its log expire, or of all logs.
+    /// The oldest commit log files expire on one member or on all members.
     RunRetention,
-    /// It is started in the folder of another member.
+    /// A member is started with the store directory of another member.
     SwapStoreDir,
-    /// Its wall clock is set.
+    /// A member's wall clock jumps.
     StepWallClock,
 }
 
@@ -64,38 +64,40 @@ const FAULTS: [Fault; 20] = [
     Fault::StepWallClock,
 ];
 
-/// The world that a seed makes.
+/// Parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// Machines that vote at first.
+    /// Number of initial voters.
     pub voters: usize,
-    /// Those, and machines that may join later.
+    /// Number of machines, including spares that may join later.
     pub machines: usize,
-    /// SYNC_FLUSH; with ASYNC_FLUSH a loss of power takes acknowledged bytes, of a minority at a time.
+    /// Whether SYNC_FLUSH is used. With ASYNC_FLUSH, a power failure loses acknowledged data, on a minority at a time.
     pub is_sync_flush: bool,
-    /// Followers give messages out.
+    /// Whether followers serve pulls (`slaveReadEnable`).
     pub slave_read: bool,
-    /// In a hundred envelopes, while faults happen.
+    /// Percentage of Raft messages that are lost during the fault phase. The next two fields give the percentages that
+    /// are duplicated and delayed.
     pub lost_percent: u64,
     pub duplicated_percent: u64,
     pub late_percent: u64,
-    /// In a hundred looks of a follower's task: how soon it notices that its link leads to nobody any more.
+    /// Probability in percent, per poll, that a follower's task notices that its link points to a former leader.
     pub stale_link_detection_percent: u64,
-    /// In a hundred writes of promises: not done, or done and not told.
+    /// Percentage of Raft hard state writes that report a failure. The data may have been written nevertheless.
     pub save_failure_percent: u64,
-    /// The longest a write of a file takes.
+    /// Maximum duration of a file write.
     pub write_millis: u64,
-    /// In a hundred votes: those whose voter dies at once.
+    /// Percentage of votes after which the voter is killed immediately.
     pub voter_kill_percent: u64,
     pub fault_pause: u64,
-    /// In a hundred faults: those that look for the leader.
+    /// Percentage of faults that target the leader.
     pub leader_fault_percent: u64,
     pub faults: Vec<Fault>,
-    /// None: nobody changes members or leaders.
+    /// Typical interval in milliseconds between membership or leader changes by an operator, or `None` if there are
+    /// none.
     pub reconfiguration_pause: Option<u64>,
-    /// An operator replaces one disk after the other.
+    /// Whether an operator replaces the voters' disks one after another.
     pub replaces_disks: bool,
-    /// How long what a member hears may wait for its turn, at the most: so much comes together.
+    /// Maximum time in milliseconds that an input waits for a turn. A longer wait batches more inputs into one turn.
     pub turn_pause: u64,
 }
 
@@ -104,11 +106,11 @@ impl Scenario {
         let voters = [3, 3, 3, 3, 3, 3, 5, 4, 2, 1][usize::try_from(rng.below(10)).unwrap()];
         let spare = usize::from(rng.percent(50));
         let is_sync_flush = rng.percent(60);
-        // A few kinds at a time: of all at once each is rare.
+        // Enable only some kinds of faults per run. With all kinds enabled, each one would be rare.
         let kept_percent = [30, 60, 100][usize::try_from(rng.below(3)).unwrap()];
         let mut faults: Vec<Fault> = FAULTS.into_iter().filter(|_| rng.percent(kept_percent)).collect();
         faults.extend([Fault::KillProcess, Fault::HealPartitions]);
-        // Who replaces disks or has a damaged one does not change the members meanwhile.
+        // The membership stays fixed in runs that replace or corrupt disks.
         let replaces_disks = voters >= 3 && rng.percent(15);
         let has_fixed_membership = replaces_disks || faults.contains(&Fault::FlipBit);
         let machines = if has_fixed_membership { voters } else { (voters + spare).min(5) };

@@ -1,19 +1,19 @@
-//! Ranges of seeds, and planted bugs.
+//! Tests that run ranges of seeds, regression seeds and injected bugs.
 
 use super::bugs::Bug;
 use super::coverage::Coverage;
 use super::run;
 
-/// Seeds of an ordinary run.
+/// Number of seeds that run by default.
 const SEEDS: u64 = 40;
 
-/// Seeds after which everything must have been met.
+/// A run of at least this many seeds must hit every coverage counter.
 const FULL_COVERAGE_SEEDS: u64 = 500;
 
-/// Seeds within which each planted bug is found.
+/// Number of seeds within which each injected bug must be detected.
 const BUG_SEEDS: u64 = 40;
 
-/// What does harm in few worlds is looked for from the first of them on.
+/// Bugs that only a few seeds expose, each with the first such seed. The search for the bug starts at that seed.
 const FIRST_EXPOSING_SEEDS: [(Bug, u64); 7] = [
     (Bug::IgnoreDiskFailure, 12),
     (Bug::RespondBeforeCommit, 21),
@@ -24,17 +24,23 @@ const FIRST_EXPOSING_SEEDS: [(Bug, u64); 7] = [
     (Bug::AcceptSendBeforeTurn, 104),
 ];
 
-/// Seeds that once failed, each for a mistake that is mended: 196 and 1231, queues that were deleted, made anew in memory and trusted after the next crash;
-/// 648, a delayed message that only the leader lacked; 1628, a bit that had turned in what an earlier life wrote; 2915, a member that had lost its queues
-/// and counted one of which all had expired from 0; 1867 and 4950, a damaged number behind what the member knew to be committed; 817, a damaged change of a topic
-/// that was carried out; 3518, a queue's file whose folder no life had synced; 100050, a corrupted change of a topic in the agreed log.
+/// Seeds that exposed bugs that have since been fixed:
+///
+/// - 196 and 1231: deleted queues were rebuilt in memory and then trusted after the next crash.
+/// - 648: only the leader lacked a delayed message.
+/// - 817: a corrupt topic change was applied.
+/// - 1628: a bit flipped in data that an earlier incarnation had written.
+/// - 1867 and 4950: a queue offset was corrupted beyond the commit offset that the member knew.
+/// - 2915: a member lost its queues and restarted a fully expired queue at offset 0.
+/// - 3518: no incarnation had fsynced the directory of a consume queue file.
+/// - 100050: the committed log contained a corrupt topic change.
 const REGRESSION_SEEDS: [u64; 10] = [196, 648, 817, 1_231, 1_628, 1_867, 2_915, 3_518, 4_950, 100_050];
 
 pub(super) fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// One seed; a panic is a violation too.
+/// Runs one seed. A panic also counts as a violation.
 fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
     let outcome = std::panic::catch_unwind(|| run(seed, bug));
     outcome.unwrap_or_else(|panic| {
@@ -76,14 +82,15 @@ fn dledger_seeds() {
     };
     let (mut all, mut failed) = (Coverage::default(), Vec::new());
     let count = range.end - range.start;
-    // With SIM_KEEP_GOING=1 a violation does not end the run.
+    // With `SIM_KEEP_GOING=1`, the remaining seeds still run after a violation.
     let keeps_going = env_number("SIM_KEEP_GOING").is_some();
     for seed in range {
         match run_seed(seed, None) {
             Ok(coverage) => all.add(&coverage),
             Err(violation) => {
                 let line = format!(
-                    "seed {seed}: {violation}; repeat it with SIM_SEED={seed} cargo test --test simulation dledger_seeds"
+                    "seed {seed}: {violation}; repeat it with SIM_SEED={seed} cargo test --test simulation \
+                     dledger_seeds"
                 );
                 println!("{line}");
                 failed.push(line);

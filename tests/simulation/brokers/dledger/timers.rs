@@ -1,7 +1,10 @@
-//! Worlds in which timers are sent and recalled too. The log that the group has agreed on is the judge: each timer that it holds comes exactly once and not
-//! before its time, unless it is recalled or its topic is deleted; whoever leads, and whatever retention takes.
+//! Simulation of timer messages and their recall in a DLedger group.
 //!
-//! `SIM_SEED=n cargo test --test simulation timers_of_a_group -- --nocapture` repeats one seed, `SIM_SEEDS=n` (from `SIM_FROM`) runs so many.
+//! The committed log is checked. Each timer in it must be delivered exactly once and never early, unless it is recalled
+//! or its topic is deleted. This must hold across leader changes and retention.
+//!
+//! `SIM_SEED=n cargo test --test simulation timers_of_a_group --
+//! --nocapture` repeats seed `n`. `SIM_SEEDS=n` runs `n` seeds, starting at `SIM_FROM`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,12 +28,12 @@ const TOPIC: &str = "X";
 const SEEDS: u64 = 8;
 const BUG_SEEDS: u64 = 40;
 
-/// Mistakes that must be noticed.
+/// Injected bugs that the checks must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
-    /// A follower takes what is past by its clock for delivered.
+    /// A follower treats every timer that is due by its own clock as delivered.
     TrustClock,
-    /// A leader does not wait until the progress in its log is committed.
+    /// A leader delivers timers without waiting until the delivery progress in its log is committed.
     DeliverAtOnce,
 }
 
@@ -39,14 +42,15 @@ pub struct Timers {
     bug: Option<Bug>,
     sent: u64,
     handles: Vec<String>,
-    /// How far the agreed log was looked through, and what it says, by key.
+    /// Offset up to which the committed log has been scanned. The collections below hold the timers found there, by
+    /// `UNIQ_KEY`.
     scanned_to: usize,
     waiting: BTreeMap<String, Millis>,
     delivered: BTreeSet<String>,
     recalled: BTreeSet<String>,
     rolled_forward: usize,
     changes: TopicChanges,
-    /// Those that waited when their topic was deleted.
+    /// Timers that were pending when their topic was deleted.
     cancelled: BTreeSet<String>,
 }
 
@@ -60,7 +64,7 @@ impl Timers {
     }
 
     pub fn scan_committed(&mut self, log: &[u8]) -> Result<(), String> {
-        // Worlds without timers may have a corrupted record in their agreed log, which cannot be judged here.
+        // Simulations without timers may have a corrupt record in their committed log, which this check cannot handle.
         if self.sent == 0 {
             return Ok(());
         }
@@ -96,13 +100,20 @@ impl Timers {
                 let time = Millis(record.property("TIMER_DELIVER_MS").unwrap().parse().unwrap());
                 self.rolled_forward += usize::from(self.waiting.insert(key(), time).is_some());
             }
-            // What was past when it came has not waited.
+            // A message that was already due on arrival was stored directly and never became a timer.
             TOPIC if record.property("TIMER_OUT_MS").is_none() => {}
-            TOPIC if !self.delivered.insert(key()) => return Err(format!("timer {} comes again", key())),
+            TOPIC if !self.delivered.insert(key()) => return Err(format!("timer {} was delivered twice", key())),
             TOPIC => {
-                let time = self.waiting.remove(&key()).ok_or(format!("timer {} comes, which was recalled", key()))?;
+                let time = self
+                    .waiting
+                    .remove(&key())
+                    .ok_or(format!("timer {} was delivered although it was recalled", key()))?;
                 if record.store_timestamp < time {
-                    return Err(format!("timer {} comes {} ms early", key(), time.since(record.store_timestamp)));
+                    return Err(format!(
+                        "timer {} was delivered {} ms early",
+                        key(),
+                        time.since(record.store_timestamp)
+                    ));
                 }
             }
             _ => {}
@@ -143,7 +154,7 @@ impl World {
         self.send_request(leader, command, RequestKind::Timer);
     }
 
-    /// What a planted mistake does after a turn.
+    /// Applies the injected timer bug, if any, after a turn of `member`.
     pub(super) fn inject_timer_bug(&mut self, member: usize) {
         let now = self.clocks(member);
         let node = &mut self.nodes[member];
@@ -198,7 +209,8 @@ fn delivery_append(timer: &DueTimer) -> Append {
 
 fn run(seed: u64, bug: Option<Bug>) -> Result<Timers, String> {
     let mut world = new_world(seed, None);
-    // A timer waits as long as a wrong clock says, and no checksum covers the property that holds its time.
+    // Exclude clock jumps, because a wrong clock changes how long a timer waits. Exclude bit flips, because no checksum
+    // covers the property that holds the delivery time.
     world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit].contains(fault));
     world.timers.bug = bug;
     world.timers.changes = TopicChanges::from_seed(seed);
@@ -232,7 +244,8 @@ fn timers_of_a_group_come_once() {
         }
     }
     println!(
-        "{delivered} timers came, {recalled} were recalled, {rolled_forward} copied forward, {cancelled} deleted with their topic"
+        "{delivered} timers delivered, {recalled} recalled, {rolled_forward} rolled forward, {cancelled} deleted \
+         with their topic"
     );
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
     assert!(seeds.end - seeds.start < SEEDS || delivered.min(recalled).min(rolled_forward).min(cancelled) > 0);
@@ -240,14 +253,17 @@ fn timers_of_a_group_come_once() {
 
 #[test]
 fn injected_timer_bugs_are_caught() {
-    for (bug, expected_violation) in [(Bug::TrustClock, "did not become equal"), (Bug::DeliverAtOnce, "comes again")] {
+    for (bug, expected_violation) in
+        [(Bug::TrustClock, "did not converge"), (Bug::DeliverAtOnce, "was delivered twice")]
+    {
         let violation = (0..BUG_SEEDS)
             .find_map(|seed| run(seed, Some(bug)).err().filter(|violation| violation.contains(expected_violation)));
         println!("{bug:?}: {}", violation.unwrap_or_else(|| panic!("{bug:?} is not caught")));
     }
 }
 
-/// The group commits nothing for two seconds, and then the recall a moment after what stands before it.
+/// The group commits nothing for two seconds. It then commits the records that precede the recall, and the recall
+/// itself a moment later.
 #[test]
 fn a_recall_committed_after_its_timer_was_due_still_applies() {
     assert_eq!([216, 244].map(|seed| run(seed, None).err()), [None, None]);

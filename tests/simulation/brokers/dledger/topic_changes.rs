@@ -1,4 +1,7 @@
-//! In the odd seeds of the timer and transaction worlds, an operator deletes their topic and changes its number of queues. The next send re-creates it.
+//! Topic changes for the timer and transaction simulations.
+//!
+//! With odd seeds, an operator occasionally deletes the topic or changes its queue count. The next send recreates a
+//! deleted topic.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -10,10 +13,10 @@ use super::World;
 use super::clients::RequestKind;
 use super::metadata::create_topic;
 
-/// Queues of a topic that a send creates.
+/// Queue count of a topic that a send creates, and the maximum that the operator sets.
 const QUEUES_MAX: u64 = 4;
 
-/// What the agreed log says of the topic.
+/// State of the topic according to the committed log.
 #[derive(Default)]
 pub struct TopicChanges {
     pub is_enabled: bool,
@@ -25,10 +28,10 @@ impl TopicChanges {
         TopicChanges { is_enabled: seed % 2 == 1, queues: 0 }
     }
 
-    /// Looks at the next record of the agreed log, and returns whether it deletes `topic`.
+    /// Processes the next record of the committed log and returns whether it deletes `topic`.
     pub fn observe_record(&mut self, topic: &str, record: &RecordView<'_>) -> Result<bool, String> {
         if record.topic == topic && i64::from(record.queue_id.0) >= self.queues {
-            return Err(format!("the message at {} is in a queue that {topic} has not", record.physical_offset));
+            return Err(format!("the message at {} is in a queue that {topic} does not have", record.physical_offset));
         }
         if record.topic != DLEDGER_TABLES {
             return Ok(false);
@@ -43,7 +46,8 @@ impl TopicChanges {
 }
 
 impl World {
-    /// Now and then has `leader` change `topic`. Returns where the next message goes.
+    /// Occasionally asks `leader` to delete or resize `topic`. Returns the topic, queue ID and default queue count for
+    /// the next send.
     pub(super) fn maybe_change_topic(
         &mut self,
         leader: usize,

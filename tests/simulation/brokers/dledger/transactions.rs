@@ -1,9 +1,12 @@
-//! Transactions among all faults, in worlds of their own. Producers commit, roll back, forget to, repeat themselves and answer checks.
+//! Simulation of transactions in a DLedger group under all faults. Producers commit, roll back, omit or repeat their
+//! decision, and respond to check-backs.
 //!
-//! What a producer commits comes exactly once unless its topic is deleted first, nothing else ever, and nobody is asked about what consumers can read or whose end was answered.
-//! Where the topic is left alone, the messages belong to a lite topic too, whose numbers go on without a gap whoever leads.
+//! A committed message must be delivered exactly once unless its topic is deleted first, and no other message may be
+//! delivered. There must be no check-back for a transaction that is already readable or whose end was acknowledged. In
+//! runs without topic changes, the messages also belong to a lite topic, whose offsets must have no gaps across leader
+//! changes.
 //!
-//! `SIM_SEEDS=n cargo test --test simulation transaction_seeds` runs so many, `SIM_SEED=n` tells of one.
+//! `SIM_SEEDS=n cargo test --test simulation transaction_seeds` runs `n` seeds. `SIM_SEED=n` traces seed `n`.
 
 use mqcontainer::broker::transactions::GROUP;
 use mqcontainer::protocol::codes::{request, response};
@@ -21,33 +24,33 @@ use super::seeds::env_number;
 use super::topic_changes::TopicChanges;
 use super::{SimEvent, World, new_world, run_world};
 
-/// Where committed messages go.
+/// Destination topic of committed messages.
 pub const TOPIC: &str = "X";
-/// Of every member.
+/// Transaction settings added to every member's configuration.
 pub const CONFIG_LINES: &str = "transactionTimeOut = 200\ntransactionCheckInterval = 400\ntransactionCheckMax = 1000";
 
 const SEEDS: u64 = 10;
 const HEARTBEAT: &str = r#"{"clientID":"c","consumerDataSet":[],"producerDataSet":[{"groupName":"p"}]}"#;
 
-/// Planted where the world drives the product.
+/// Injected bugs that the checks must detect. They are injected where the simulator drives the product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TransactionBug {
-    /// The saved offset passes half messages that are open.
+    /// The saved offset of the half message queue advances past unresolved half messages.
     OffsetAhead,
-    /// An end is answered before it is in the log of the group.
+    /// A commit or rollback is acknowledged before the group has committed it to the log.
     RespondBeforeCommit,
     /// A copy of a half message counts as a transaction of its own.
     CopyAsNewTransaction,
 }
 
-/// A producer's word on a half message.
+/// Identifies the half message that a producer commits or rolls back.
 #[derive(Clone, Copy, Debug)]
 pub struct HalfMessageRef {
     number: usize,
     offsets: (QueueOffset, PhysicalOffset),
 }
 
-/// What a request was for.
+/// Purpose of a request, with the transaction number where there is one.
 #[derive(Clone, Copy, Debug)]
 pub enum TransactionRequest {
     Prepare(usize),
@@ -58,11 +61,11 @@ pub enum TransactionRequest {
 #[derive(Default)]
 struct Transaction {
     commits: bool,
-    /// The group has agreed on its half message.
+    /// Whether the half message is in the committed log.
     is_prepared: bool,
     is_end_acknowledged: bool,
     is_readable: bool,
-    /// Its topic was deleted after it was prepared.
+    /// Whether the topic was deleted after the transaction was prepared.
     is_cancelled: bool,
 }
 
@@ -79,7 +82,7 @@ pub struct Transactions {
     all: Vec<Transaction>,
     checks: usize,
     changes: TopicChanges,
-    /// How far the agreed log was looked through.
+    /// Offset up to which the committed log has been scanned.
     scanned_to: usize,
 }
 
@@ -92,7 +95,7 @@ impl Transactions {
         self.all.iter().filter(|transaction| transaction.is_readable).count()
     }
 
-    /// Looks at what the group has agreed on since the last time.
+    /// Checks the records that were committed since the previous call.
     pub fn scan_committed(&mut self, log: &[u8]) -> Result<(), String> {
         let segment = usize::try_from(SEGMENT_BYTES).unwrap();
         while self.is_enabled && self.scanned_to < log.len() {
@@ -128,19 +131,22 @@ impl Transactions {
             return Ok(());
         }
         if !transaction.commits || std::mem::replace(&mut transaction.is_readable, true) {
-            return Err(format!("transaction {number} has come once too often, at {}", record.physical_offset));
+            return Err(format!(
+                "transaction {number} was delivered twice or despite a rollback, at {}",
+                record.physical_offset
+            ));
         }
         let expected = (self.readable_count() - 1).to_string();
         let found = record.property(key::INNER_MULTI_QUEUE_OFFSET);
         if !self.changes.is_enabled && found != Some(&expected) {
-            return Err(format!("message {expected} of the lite topic has the number {found:?}"));
+            return Err(format!("message {expected} of the lite topic has the offset {found:?}"));
         }
         Ok(())
     }
 }
 
 impl World {
-    /// The producer shows itself to the leader, and begins another transaction.
+    /// Sends a producer heartbeat to the leader and, unless the load has ended, begins another transaction.
     pub(super) fn prepare_transaction(&mut self) {
         let pause = 20 + self.random_below(100);
         self.schedule(pause, SimEvent::PrepareTransaction);
@@ -195,7 +201,8 @@ impl World {
         self.send_request(member, command, RequestKind::Transaction(TransactionRequest::Other));
     }
 
-    /// The producer says it never, once or twice, soon or after some checks.
+    /// Schedules the producer's commit or rollback. During the fault phase it is sent zero, one or two times, either
+    /// promptly or after several check-backs.
     fn schedule_end_transaction(&mut self, half_message: HalfMessageRef) {
         let times = if self.is_fault_phase { self.random_below(3) } else { 1 };
         for _ in 0..times {
@@ -225,21 +232,21 @@ impl World {
             ..EndTransaction::default()
         }
         .encode(&mut command.ext);
-        self.trace(|| format!("n{leader} is to end transaction {number} at {offsets:?}"));
+        self.trace(|| format!("n{leader} receives the end of transaction {number} at {offsets:?}"));
         self.send_request(leader, command, RequestKind::Transaction(TransactionRequest::End(number)));
     }
 
-    /// A member asks the producer.
+    /// Handles a member's transaction check-back as the producer would.
     pub(super) fn on_transaction_check(&mut self, member: usize, check: &Command) -> Result<(), String> {
         let header = CheckTransactionState::decode(&check.ext).unwrap();
         let number: usize = header.transaction_id.unwrap().parse().unwrap();
-        self.trace(|| format!("n{member} asks about transaction {number}"));
+        self.trace(|| format!("n{member} checks back on transaction {number}"));
         self.transactions.checks += 1;
         let transaction = &self.transactions.all[number];
         if self.transactions.bug == Some(TransactionBug::CopyAsNewTransaction) {
             self.send_half(member, number);
         } else if transaction.is_readable || transaction.is_end_acknowledged {
-            return Err(format!("n{member} asks about transaction {number}, which has ended"));
+            return Err(format!("n{member} checks back on transaction {number}, which has ended"));
         }
         self.schedule_end_transaction(HalfMessageRef {
             number,
@@ -249,7 +256,7 @@ impl World {
     }
 }
 
-/// Commits and checks of one seed.
+/// Runs one seed and returns the numbers of committed transactions and of check-backs.
 fn run(seed: u64, bug: Option<TransactionBug>) -> Result<[usize; 2], String> {
     let mut world = new_world(seed, None);
     world.transactions =
@@ -260,7 +267,7 @@ fn run(seed: u64, bug: Option<TransactionBug>) -> Result<[usize; 2], String> {
     match (outcome, all.iter().position(Transaction::is_expected)) {
         (Ok(_), _) => Ok([world.transactions.readable_count(), world.transactions.checks]),
         (Err(violation), Some(number)) if !violation.starts_with("at ") => {
-            Err(format!("transaction {number} never came; {violation}"))
+            Err(format!("transaction {number} was never delivered; {violation}"))
         }
         (Err(violation), _) => Err(violation),
     }
@@ -285,9 +292,9 @@ fn transaction_seeds() {
 #[test]
 fn injected_transaction_bugs_are_caught() {
     let bugs = [
-        (TransactionBug::OffsetAhead, "never came"),
+        (TransactionBug::OffsetAhead, "was never delivered"),
         (TransactionBug::RespondBeforeCommit, "which has ended"),
-        (TransactionBug::CopyAsNewTransaction, "once too often"),
+        (TransactionBug::CopyAsNewTransaction, "was delivered twice or despite a rollback"),
     ];
     for (bug, expected_violation) in bugs {
         let caught = (0..3 * SEEDS)

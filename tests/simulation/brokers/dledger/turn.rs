@@ -1,5 +1,6 @@
-//! One turn of a member: its machine hears all that has come since the last one. What it wants of its surroundings is noted, and the world carries it out
-//! later, loses it or lets it fail.
+//! One turn of a member, in which its state machine handles all inputs since the previous turn.
+//!
+//! The actions of the turn are only recorded here. The simulator later executes them, drops them or makes them fail.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,58 +26,58 @@ use mqcontainer::store::{Job, ReadMode, View};
 use super::delayed;
 use super::member::{FollowTarget, RunningBroker, member_at};
 
-/// The local day of all runs.
+/// Local day number that is passed to every turn.
 const DAY: i64 = 1;
-/// What one turn may want at the most: more wants a broker that is never done.
+/// Limit on the actions of one turn. A broker that reaches it is assumed to be in an endless loop.
 const ACTIONS_MAX: usize = 100_000;
-/// How a member ends that would have to give up what is committed: this must never be.
+/// Part of the failure reason of a member that would have to truncate committed data. This must never happen.
 const COMMITTED_LOSS_REASON: &str = "one of the members has lost committed messages";
 
-/// What the I/O pool does to a disk.
+/// A disk write that the I/O pool would perform.
 type DiskWrite = Box<dyn FnOnce(&dyn Disk) -> Result<(), String>>;
 
-/// A file that the I/O pool is to write, and what is told then.
+/// A pending file write, with the callback that builds its completion event.
 pub struct FileWrite {
     pub write: DiskWrite,
-    /// What it promises, when it is the file of promises.
+    /// The state being saved, if this write is for the Raft state file.
     pub hard_state: Option<HardState>,
     pub then: Box<dyn FnOnce(Result<(), String>) -> Event>,
 }
 
-/// A request to whom the log is copied of.
+/// A follower's request to the member that it replicates from.
 pub struct Call {
     pub to: Option<usize>,
     pub command: Command,
     pub then: AfterCall,
 }
 
-/// A delayed message has come into the log.
+/// An append of a delayed message to the log.
 pub enum DelayedEvent {
-    /// To wait there, from this position on.
+    /// The message with this body was stored at this offset to wait for its delivery time.
     Stored(Vec<u8>, PhysicalOffset),
-    /// Under its real topic.
+    /// The message with this body was delivered to its real topic.
     Delivered(Vec<u8>),
 }
 
-/// Why a broker ends.
+/// A fatal failure of a broker.
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub reason: String,
     pub lost_committed_data: bool,
 }
 
-/// What a turn leaves to the world.
+/// Effects that a turn produces for the simulator to execute or check.
 pub struct TurnEffects {
     config: Arc<Broker>,
     view: View,
     action_count: usize,
-    /// Requests that it heard.
+    /// Number of requests that were queued for the turn.
     pub requests: usize,
     pub replies: Vec<(RequestId, Command)>,
     pub jobs: Vec<Job>,
     pub files: Vec<FileWrite>,
     pub raft_messages: Vec<(MemberId, Message)>,
-    /// Questions to producers.
+    /// Transaction check-backs to send to producers.
     pub transaction_checks: Vec<Command>,
     pub pulls: Vec<Pull>,
     pub delayed_reads: Vec<(usize, QueueOffset)>,
@@ -84,11 +85,11 @@ pub struct TurnEffects {
     pub calls: Vec<Call>,
     target: FollowTarget,
     source: Option<usize>,
-    /// It knows who has tables for it.
+    /// Whether the member learned of a new leader to fetch metadata tables from.
     pub has_new_source: bool,
-    /// A message of a producer was taken.
+    /// Whether a producer's message was appended.
     pub accepted_message: bool,
-    /// A change of topics or groups came into its log.
+    /// Whether a topic or group change was appended to the log.
     pub changed_metadata: bool,
     pub delayed: Vec<DelayedEvent>,
     pub failed: Option<Failure>,
@@ -106,7 +107,10 @@ impl Host for TurnEffects {
 
     fn execute(&mut self, _: &Core, action: Action) {
         self.action_count += 1;
-        assert!(self.action_count < ACTIONS_MAX, "a broker that is never done");
+        assert!(
+            self.action_count < ACTIONS_MAX,
+            "a turn produced too many actions; the broker is probably in an endless loop"
+        );
         match action {
             Action::Reply { to, response } => self.replies.push((to, response)),
             Action::SaveEpochs { content } => {
@@ -175,11 +179,11 @@ impl TurnEffects {
         }
     }
 
-    /// What it has numbered itself, as it stands in its log from here on.
+    /// Tracks the records that the member itself has appended to its log, starting at `from`.
     fn inspect_written(&mut self, from: PhysicalOffset) {
         let (mut at, end) = (from, self.view.log_range().1);
         while at < end {
-            // As much as one file has.
+            // Each read returns data only up to the end of one commit log file.
             let length = usize::try_from(end - at).unwrap();
             let bytes = self.view.log_bytes(at, length, ReadMode::Blocking).unwrap().unwrap();
             records(&bytes, BodyCrc::Trust).map_while(Result::ok).for_each(|record| self.track_record(&record));
@@ -191,9 +195,11 @@ impl TurnEffects {
         let body = || record.body.to_vec();
         match record.topic {
             delayed::TOPIC => self.delayed.push(DelayedEvent::Delivered(body())),
-            // Written when its half message has been read, not when it was asked for.
+            // A committed transaction is written after its half message has been read, not when the request is
+            // accepted.
             super::transactions::TOPIC => {}
-            // Nobody asks for a revival, and nobody is answered.
+            // A POP revive writes to the retry topic without a client request or response, so it is not an accepted
+            // send.
             topic if topic_name::is_retry(topic) => {}
             topic_name::DLEDGER_TABLES => self.changed_metadata = true,
             topic_name::SCHEDULE => {
@@ -218,7 +224,7 @@ impl TurnEffects {
 }
 
 impl RunningBroker {
-    /// Something for its next turn.
+    /// Queues an input for the next turn, after applying the injected bug, if any.
     pub fn push_input(&mut self, now: Now, input: Input) {
         self.requests_waiting += usize::from(matches!(input, Input::Event(Event::Request { .. })));
         let input = match self.bug {
@@ -247,7 +253,7 @@ impl RunningBroker {
     }
 }
 
-/// A write that leaves the file before under another name, or not.
+/// Returns a write that replaces a file. With `keeps_previous`, the old version is kept as a `.bak` file.
 fn replace_file(path: PathBuf, content: Vec<u8>, keeps_previous: bool) -> DiskWrite {
     let backup = keeps_previous.then(|| path.with_added_extension("bak"));
     Box::new(move |disk| disk.replace(&path, &content, backup.as_deref()).map_err(|error| error.to_string()))

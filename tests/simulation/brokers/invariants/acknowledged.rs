@@ -1,7 +1,8 @@
-//! An acknowledged message survives: after a restart the leader's log is not shorter than what it has acknowledged, unless it had
-//! promised less (ASYNC_FLUSH and a power failure).
+//! Invariant: an acknowledged message survives a restart of the leader. The leader's log is never shorter than what it
+//! has acknowledged, except after a power failure with ASYNC_FLUSH, which promises less.
 
-/// The leader is back with a log that ends at `end`; `promised` is the end of the last message it had to keep.
+/// Checks the leader's log, which ends at `end`, against `required_end`, the end of the last message that it had to
+/// keep.
 pub fn check(end: i64, required_end: i64) -> Result<(), String> {
     if end < required_end {
         return Err(format!("the log ends at {end}, messages up to {required_end} were acknowledged"));

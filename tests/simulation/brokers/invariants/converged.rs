@@ -1,6 +1,6 @@
-//! Once everything is whole again, every follower has the leader's log.
+//! Invariant: after all faults have healed, every follower has the leader's whole log.
 
-/// The end of the leader's log, and of each follower's.
+/// Checks that each follower's log ends at the same offset as the leader's.
 pub fn check(leader: i64, followers: &[i64]) -> Result<(), String> {
     if followers.iter().any(|end| *end != leader) {
         return Err(format!("the leader's log ends at {leader}, the followers' at {followers:?}"));
@@ -8,9 +8,9 @@ pub fn check(leader: i64, followers: &[i64]) -> Result<(), String> {
     Ok(())
 }
 
-/// Everybody takes part.
+/// Checks that no broker is still in the pre-online phase.
 pub fn check_none_pre_online(pre_online: usize) -> Result<(), String> {
-    if pre_online == 0 { Ok(()) } else { Err(format!("{pre_online} brokers still join their group")) }
+    if pre_online == 0 { Ok(()) } else { Err(format!("{pre_online} brokers are still pre-online")) }
 }
 
 #[test]

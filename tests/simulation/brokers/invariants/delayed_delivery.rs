@@ -1,22 +1,23 @@
-//! A delayed message comes at its time: not before both clocks say so, the steady one and the wall clock of who delivers it, and, once
-//! everything is whole, all have come.
+//! Invariant: a delayed message is not delivered until it is due by the steady clock or by the wall clock of the
+//! delivering broker. After all faults have healed, every delayed message has been delivered.
 
-/// A wall clock that is set by less than this is not noticed.
+/// Allowed error. A broker does not notice a wall clock step that is smaller than this.
 const SLACK_MILLIS: i64 = 100;
 
-/// A message comes; `early` is by how much before its time, by each clock.
+/// Checks one delivery. `early` holds how many milliseconds it precedes the due time by each of the two clocks.
 pub fn check_not_early(body: &str, early: [i64; 2]) -> Result<(), String> {
     if early.into_iter().all(|early| early > SLACK_MILLIS) {
-        return Err(format!("the delayed message {body} comes too early, by {early:?} ms"));
+        return Err(format!("the delayed message {body} was delivered too early, by {early:?} ms"));
     }
     Ok(())
 }
 
-/// Everything is whole for long; where those are that are due and have not come.
+/// Checks, long after all faults have healed, that no due message is undelivered. `waiting` holds the physical offsets
+/// of such messages.
 pub fn check_all_delivered(waiting: &[i64]) -> Result<(), String> {
     match waiting.first() {
         Some(offset) => {
-            Err(format!("the delayed message at {offset} has not come, nor have {} others", waiting.len() - 1))
+            Err(format!("the delayed message at {offset} and {} others were not delivered", waiting.len() - 1))
         }
         None => Ok(()),
     }

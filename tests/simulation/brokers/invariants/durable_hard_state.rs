@@ -1,9 +1,10 @@
-//! What a member says in a vote, a heartbeat or an answer to one is on its disk at that moment; and what is there never goes back.
+//! Invariant: the term and vote that a member sends in a vote request, a heartbeat or a response to either are already
+//! on its disk, and the persisted Raft hard state never regresses.
 
 use mqcontainer::protocol::raft::{MemberId, Message};
 use mqcontainer::raft::HardState;
 
-/// A member says something; `disk` is what it would find after a loss of power.
+/// Checks a message that `me` sends to `to`. `disk` is the hard state that `me` would recover after a power failure.
 pub fn check(me: MemberId, to: MemberId, message: &Message, disk: &HardState) -> Result<(), String> {
     let voted_for = |candidate: MemberId| disk.term > message.term() || disk.voted_for == Some(candidate);
     let is_persisted = match message {
@@ -12,15 +13,16 @@ pub fn check(me: MemberId, to: MemberId, message: &Message, disk: &HardState) ->
         Message::Heartbeat { term, .. } | Message::HeartbeatAnswer { term, .. } => disk.term >= *term,
         _ => true,
     };
-    if is_persisted { Ok(()) } else { Err(format!("{me} says {message:?} to {to}, and its disk has {disk:?}")) }
+    if is_persisted { Ok(()) } else { Err(format!("{me} sends {message:?} to {to}, but its disk has {disk:?}")) }
 }
 
-/// Other promises are on disk.
+/// Checks that a newly persisted hard state does not lower the term or the membership id, or change the vote within a
+/// term.
 pub fn check_monotone(before: &HardState, after: &HardState) -> Result<(), String> {
     let same_term = before.term == after.term;
     let has_changed_vote = same_term && before.voted_for.is_some() && before.voted_for != after.voted_for;
     if before.term > after.term || has_changed_vote || before.membership.id > after.membership.id {
-        return Err(format!("promises go back: {before:?}, then {after:?}"));
+        return Err(format!("the hard state regressed from {before:?} to {after:?}"));
     }
     Ok(())
 }

@@ -1,25 +1,26 @@
-//! Settings of a topic or group that were acknowledged are there at every later leader, until they are changed or deleted. What was asked for
-//! and not acknowledged may have happened, in the order in which it was asked for, or not; nothing else has.
+//! Invariant: every later leader has the acknowledged settings of a topic or consumer group, until they are changed or
+//! deleted. A change that was requested but not acknowledged may or may not have taken effect, in request order. No
+//! other change takes effect.
 
 use std::collections::BTreeSet;
 
-/// What somebody asks for.
+/// A requested change to a topic or consumer group. An integer stands for its settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetadataChange {
-    /// These settings, whatever was before.
+    /// Replaces any existing settings.
     Set(i64),
-    /// These, unless there are others: what a message does to its topic.
+    /// Creates the settings unless some exist, as a send does when it auto-creates its topic.
     CreateIfAbsent(i64),
-    /// Nothing of that name.
+    /// Deletes the topic or group.
     Delete,
 }
 
-/// All that was asked for under one name.
+/// The history of requested changes for one topic or group name.
 #[derive(Clone, Debug)]
 pub struct ChangeHistory {
-    /// What may be, of what was decided; none where there is nothing.
+    /// The values that are possible after the last acknowledged change. `None` means that the name does not exist.
     base: BTreeSet<Option<i64>>,
-    /// Not acknowledged, in the order in which they were asked for.
+    /// Changes that are not acknowledged yet, with their request numbers, in request order.
     unacknowledged: Vec<(u64, MetadataChange)>,
 }
 
@@ -38,12 +39,12 @@ fn apply_change(before: &BTreeSet<Option<i64>>, change: MetadataChange) -> BTree
 }
 
 impl ChangeHistory {
-    /// It is asked for now; numbers grow.
+    /// Records a requested change. Request numbers must increase.
     pub fn request(&mut self, number: u64, change: MetadataChange) {
         self.unacknowledged.push((number, change));
     }
 
-    /// It is acknowledged, and with it decided what was asked for before.
+    /// Records that a change was acknowledged, which also settles all changes requested before it.
     pub fn acknowledge(&mut self, number: u64) {
         let Some(index) = self.unacknowledged.iter().position(|(open, _)| *open == number) else { return };
         let (_, change) = self.unacknowledged[index];
@@ -51,7 +52,7 @@ impl ChangeHistory {
         self.unacknowledged.drain(..=index);
     }
 
-    /// What may be after the first so many that are open.
+    /// Returns the values that are possible if any subset of the first `count` unacknowledged changes took effect.
     fn possible_values(&self, count: usize) -> BTreeSet<Option<i64>> {
         self.unacknowledged[..count].iter().fold(self.base.clone(), |mut reached, (_, change)| {
             let more = apply_change(&reached, *change);
@@ -60,18 +61,18 @@ impl ChangeHistory {
         })
     }
 
-    /// Whether it was deleted at the last that is known, and nobody has asked for it since.
+    /// Returns whether the name is known not to exist and no change has been requested since.
     pub fn is_deleted(&self) -> bool {
         self.unacknowledged.is_empty() && self.base == BTreeSet::from([None])
     }
 
-    /// A leader has these settings, or none.
+    /// Checks that the settings `found` at a leader (`None` if absent) are among the possible values.
     pub fn check(&self, name: &str, leader: usize, found: Option<i64>) -> Result<(), String> {
         let allowed_values = self.possible_values(self.unacknowledged.len());
         if allowed_values.contains(&found) {
             return Ok(());
         }
-        Err(format!("n{leader} leads and has {found:?} for {name}, where only {allowed_values:?} may be"))
+        Err(format!("leader n{leader} has {found:?} for {name}, but only {allowed_values:?} are possible"))
     }
 }
 

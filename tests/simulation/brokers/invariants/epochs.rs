@@ -1,10 +1,11 @@
-//! Each life of a leader writes under a number of its own, also when the lives before were lost with their disk.
+//! Invariant: each incarnation of a leader writes under a unique epoch number, even if the disk with the earlier epochs
+//! was lost.
 
-/// The numbers of the lives of one leader.
+/// Checks that the newest of a leader's epoch numbers differs from all earlier ones.
 pub fn check(epochs: &[i32]) -> Result<(), String> {
     let Some((newest, before)) = epochs.split_last() else { return Ok(()) };
     if before.contains(newest) {
-        return Err(format!("an epoch has the number of another one: {epochs:?}"));
+        return Err(format!("an epoch number was reused: {epochs:?}"));
     }
     Ok(())
 }

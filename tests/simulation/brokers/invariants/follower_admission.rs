@@ -1,8 +1,10 @@
-//! No follower is let in before the master that joins its group leads: it could be cut back to less than it has acknowledged.
+//! Invariant: a pre-online master accepts no follower before it leads. Otherwise the follower could truncate messages
+//! that it has acknowledged.
 
-/// A follower is welcomed; whether its leader's epoch is on disk, at the end of all that the others have.
+/// Checks a master that is accepting a follower. `leads` means that the master has caught up with the other members and
+/// persisted its new epoch.
 pub fn check(leads: bool) -> Result<(), String> {
-    if leads { Ok(()) } else { Err("a follower is let in by a master that does not lead yet".to_owned()) }
+    if leads { Ok(()) } else { Err("a master that does not lead yet accepted a follower".to_owned()) }
 }
 
 #[test]

@@ -1,10 +1,10 @@
-//! While a member takes a write, no other one may.
+//! Invariant: while one member accepts a write, no other member may accept one.
 
-/// A member has taken a write; `others` are those that would have taken one then.
+/// Checks a write accepted by `writer`. `others` are the members that would also have accepted a write at that moment.
 pub fn check(writer: usize, others: &[usize]) -> Result<(), String> {
     match others {
         [] => Ok(()),
-        _ => Err(format!("n{writer} takes a write while n{others:?} may too")),
+        _ => Err(format!("n{writer} accepts a write while n{others:?} would accept one too")),
     }
 }
 

@@ -1,20 +1,25 @@
-//! All members commit the same bytes, for ever; and what was acknowledged is among them.
+//! Invariant: all members commit the same bytes, committed bytes never change, and they include every acknowledged
+//! message.
 
-/// What the group has committed, as the first member that knew had it.
+/// The group's committed log. Each byte is taken from the first member that committed it.
 #[derive(Debug, Default)]
 pub struct CommittedLog {
     pub bytes: Vec<u8>,
 }
 
 impl CommittedLog {
-    /// A member has committed these bytes at `at`, and everything below.
+    /// Records that `member` has committed `bytes` at offset `at`, and everything before them. Fails if they conflict
+    /// with the known log.
     pub fn commit(&mut self, member: usize, at: usize, bytes: &[u8]) -> Result<(), String> {
-        let known = self.bytes.get(at..).ok_or(format!("n{member} commits {at} before what is below"))?;
+        let known = self
+            .bytes
+            .get(at..)
+            .ok_or(format!("n{member} commits offset {at} before the preceding bytes are committed"))?;
         let (overlap, new) = bytes.split_at(known.len().min(bytes.len()));
-        // As a rule they are: one look at all of them costs less than one at each.
+        // The bytes almost always match, and one slice comparison is cheaper than comparing byte by byte.
         if known[..overlap.len()] != *overlap {
             let index = known.iter().zip(overlap).take_while(|(known, byte)| known == byte).count();
-            return Err(format!("n{member} has committed other bytes at {}", at + index));
+            return Err(format!("n{member} has committed different bytes at {}", at + index));
         }
         self.bytes.extend_from_slice(new);
         Ok(())

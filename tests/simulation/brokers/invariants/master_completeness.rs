@@ -1,7 +1,9 @@
-//! An acknowledged message survives its leader's machine: a master that joins its group leads with every acknowledged message that
-//! a living member holds, if the NameServers had named that member to it when it decided. Flushing does not matter.
+//! Invariant: an acknowledged message survives the loss of the master's machine. When a pre-online master starts to
+//! lead, it has every acknowledged message held by a running member that the NameServers listed when the master made
+//! that decision. This holds in every flush mode.
 
-/// A master leads with a log that ends at `end`; each member that was named to it with where the acknowledged messages it holds begin.
+/// Checks a master that starts to lead with a log that ends at `end`. `listed_members` pairs each listed member with
+/// the physical offsets of the acknowledged messages that it holds.
 pub fn check(end: i64, listed_members: &[(usize, Vec<i64>)]) -> Result<(), String> {
     for (member, held) in listed_members {
         if let Some(offset) = held.iter().find(|offset| **offset >= end) {

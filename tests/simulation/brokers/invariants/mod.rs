@@ -1,4 +1,4 @@
-//! What must hold, one file each, every one with a history that it must catch.
+//! Invariants of the broker simulations. Each file holds one invariant and a test with a violation that it must detect.
 
 pub mod acknowledged;
 pub mod converged;

@@ -1,19 +1,20 @@
-//! Queues go on where they were, whatever has expired: at the leader, and at every follower that may lead one day.
+//! Invariant: queue offsets continue where they left off, even after messages have expired. This holds at the leader
+//! and at every follower, since a follower may become the leader.
 
 use std::collections::BTreeMap;
 
-/// The number of the next message, by topic and queue.
+/// The max offset (the offset of the next message) by topic and queue id.
 pub type MaxOffsets = BTreeMap<String, BTreeMap<i32, i64>>;
 
-/// The leader's queue goes on with `next`; `newest` is the highest number that a producer was told.
+/// Checks that the leader's next queue offset, `next`, is above `newest`, the highest offset returned to a producer.
 pub fn check_next(queue: i32, next: i64, newest: i64) -> Result<(), String> {
     if next <= newest {
-        return Err(format!("queue {queue} goes on with {next}, and {newest} was given"));
+        return Err(format!("queue {queue} continues at offset {next}, but offset {newest} was already assigned"));
     }
     Ok(())
 }
 
-/// All followers count as the leader does.
+/// Checks that a follower has the same max offsets as the leader.
 pub fn check_follower(member: usize, leader: &MaxOffsets, follower: &MaxOffsets) -> Result<(), String> {
     if leader != follower {
         return Err(format!("the queues of the leader end at {leader:?}, those of member {member} at {follower:?}"));

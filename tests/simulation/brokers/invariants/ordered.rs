@@ -1,39 +1,40 @@
-//! Messages of a producer that sends one after the other are in the log in that order; numbers of a queue have no gaps.
+//! Invariant: messages that a producer sends sequentially appear in the log in that order, and queue offsets have no
+//! gaps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A walk through the committed log, record by record.
+/// Checks the committed log record by record.
 #[derive(Debug, Default)]
 pub struct OrderChecker {
     last_sequences: BTreeMap<u64, u64>,
     next_offsets: BTreeMap<i32, i64>,
-    /// Queues that go on with any number once.
+    /// Queues whose next record may have any queue offset.
     uncertain_queues: BTreeSet<i32>,
 }
 
 impl OrderChecker {
-    /// The next record: `(producer, sequence)` of its body, `(queue, number)` it has.
+    /// Checks the next record, given the producer and sequence number from its body, and its queue id and queue offset.
     pub fn check_record(
         &mut self,
         (producer, sequence): (u64, u64),
         (queue, queue_offset): (i32, i64),
     ) -> Result<(), String> {
         if let Some(before) = self.last_sequences.insert(producer, sequence).filter(|before| *before >= sequence) {
-            return Err(format!("message {sequence} of producer {producer} is behind {before}"));
+            return Err(format!("message {sequence} of producer {producer} is stored after message {before}"));
         }
         let next = self.next_offsets.entry(queue).or_default();
         if self.uncertain_queues.remove(&queue) {
             *next = queue_offset;
         }
         if *next != queue_offset {
-            return Err(format!("queue {queue} goes on with {queue_offset} instead of {next}"));
+            return Err(format!("queue {queue} continues at offset {queue_offset} instead of {next}"));
         }
         *next += 1;
         Ok(())
     }
 
-    /// A bit of a message of this queue has turned. Of its queue and its number there is no checksum, so the next one may count it or not, or go on from
-    /// what it says.
+    /// Records that a bit was flipped in a message of this queue. No checksum covers the queue id or queue offset, so
+    /// the next message's offset may count the corrupt message, skip it, or continue from its corrupt offset.
     pub fn mark_uncertain(&mut self, queue: i32) {
         self.uncertain_queues.insert(queue);
     }

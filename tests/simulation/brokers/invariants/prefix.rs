@@ -1,6 +1,6 @@
-//! A follower's log is a prefix of its leader's, byte for byte.
+//! Invariant: a follower's log is a byte-for-byte prefix of its leader's log.
 
-/// The same part of both logs.
+/// Compares the bytes that both logs have from offset `at`.
 pub fn check(at: i64, leader: &[u8], follower: &[u8]) -> Result<(), String> {
     let length = leader.len().min(follower.len());
     if leader[..length] == follower[..length] {

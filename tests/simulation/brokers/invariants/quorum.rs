@@ -1,6 +1,7 @@
-//! A leader commits only what a majority of its voters hold, as safe as their flush mode promises.
+//! Invariant: a leader commits only what a majority of its voters hold, with the durability that their flush mode
+//! promises.
 
-/// A leader has committed everything below `end`; `held` says of each voter how far it holds the leader's log.
+/// Checks a commit up to `end`. `log_ends` holds the offset up to which each voter has the leader's log.
 pub fn check(end: i64, log_ends: &[i64]) -> Result<(), String> {
     let holders = log_ends.iter().filter(|log_ends| **log_ends >= end).count();
     if 2 * holders <= log_ends.len() {

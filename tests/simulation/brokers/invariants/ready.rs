@@ -1,6 +1,8 @@
-//! Who says that it is ready has what was acknowledged: only then may the next disk be replaced.
+//! Invariant: a broker that reports itself ready has the acknowledged messages. Operators rely on this before they
+//! replace the next disk.
 
-/// A follower is ready; where the acknowledged messages begin that it lacks.
+/// Checks a member that reports itself ready. `missing_offsets` are the physical offsets of the acknowledged messages
+/// that it lacks.
 pub fn check(member: usize, missing_offsets: &[i64]) -> Result<(), String> {
     match missing_offsets.first() {
         Some(offset) => Err(format!("member {member} says that it is ready and lacks the message at {offset}")),

@@ -1,7 +1,7 @@
-//! Enough followers hold a message when its producer is told so.
+//! Invariant: enough followers hold a message by the time its send is acknowledged.
 
-/// A producer was told that `needed` followers hold everything below `end`; `held` is what each follower has had on its disk, or
-/// with ASYNC_FLUSH in its page cache, at the most.
+/// Checks that at least `needed` followers hold the log up to `end`. `log_ends` holds the highest offset that each
+/// follower has ever had on disk or, with ASYNC_FLUSH, in its page cache.
 pub fn check(end: i64, needed: usize, log_ends: &[i64]) -> Result<(), String> {
     let holders = log_ends.iter().filter(|log_ends| **log_ends >= end).count();
     if holders < needed {

@@ -1,10 +1,12 @@
-//! A follower never gives up an acknowledged message: when its log is cut back, or begins anew, each that it held is still in the log or
-//! in what was set aside. That its leader was allowed to lose it changes nothing.
+//! Invariant: a follower never discards an acknowledged message. After it truncates its log or resyncs, each such
+//! message that it held is still in its log or in quarantine. This holds even if the leader was allowed to lose the
+//! message.
 
-/// A follower has given up the end of its log; where the acknowledged messages begin that are nowhere on its disk now.
+/// Checks a follower after a truncation. `lost_offsets` are the physical offsets of acknowledged messages that are no
+/// longer anywhere on its disk.
 pub fn check(member: usize, lost_offsets: &[i64]) -> Result<(), String> {
     match lost_offsets.first() {
-        Some(offset) => Err(format!("member {member} has thrown the acknowledged message at {offset} away")),
+        Some(offset) => Err(format!("member {member} has discarded the acknowledged message at {offset}")),
         None => Ok(()),
     }
 }

@@ -1,17 +1,17 @@
-//! A term has one leader, in one life of one member.
+//! Invariant: each term has at most one leader, which is a single incarnation of one member.
 
 use std::collections::BTreeMap;
 
-/// Who has led which term: member and life.
+/// The member and incarnation that led each term.
 #[derive(Debug, Default)]
 pub struct LeadersByTerm(BTreeMap<i32, (usize, u64)>);
 
 impl LeadersByTerm {
-    /// A life of a member leads a term; whether that is news.
+    /// Records that an incarnation of a member leads `term`. Returns whether the term had no known leader before.
     pub fn record_leader(&mut self, term: i32, member: usize, incarnation: u64) -> Result<bool, String> {
         match self.0.insert(term, (member, incarnation)) {
             Some(first) if first != (member, incarnation) => Err(format!(
-                "term {term} has two leaders: n{} in life {} and n{member} in life {incarnation}",
+                "term {term} has two leaders: n{} in incarnation {} and n{member} in incarnation {incarnation}",
                 first.0, first.1
             )),
             known => Ok(known.is_none()),

@@ -1,8 +1,8 @@
-//! Every request is answered exactly once while its broker lives.
+//! Invariant: every request gets exactly one response, unless its broker crashes first.
 
 use std::collections::BTreeSet;
 
-/// Requests of one life of a broker.
+/// The requests to one broker incarnation that still await a response.
 #[derive(Debug, Default)]
 pub struct PendingRequests {
     waiting: BTreeSet<u64>,
@@ -14,10 +14,10 @@ impl PendingRequests {
     }
 
     pub fn on_response(&mut self, request: u64) -> Result<(), String> {
-        if self.waiting.remove(&request) { Ok(()) } else { Err(format!("request {request} was answered again")) }
+        if self.waiting.remove(&request) { Ok(()) } else { Err(format!("request {request} got a second response")) }
     }
 
-    /// The broker died: nobody waits any more.
+    /// Forgets all pending requests, because a crashed broker owes no responses.
     pub fn on_broker_crash(&mut self) {
         self.waiting.clear();
     }
@@ -26,7 +26,7 @@ impl PendingRequests {
         if self.waiting.is_empty() {
             Ok(())
         } else {
-            Err(format!("{} requests were never answered", self.waiting.len()))
+            Err(format!("{} requests never got a response", self.waiting.len()))
         }
     }
 }

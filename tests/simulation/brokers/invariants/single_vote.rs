@@ -1,18 +1,18 @@
-//! A member votes for one candidate in a term, all its lives together.
+//! Invariant: a member votes for at most one candidate per term, even across restarts.
 
 use std::collections::BTreeMap;
 
-/// Votes that were given out: by member and term.
+/// The candidate that each member voted for, by member and term.
 #[derive(Debug, Default)]
 pub struct Votes(BTreeMap<(usize, i32), usize>);
 
 impl Votes {
-    /// The disk of a member is another one.
+    /// Forgets a member's votes after its disk was replaced.
     pub fn forget(&mut self, voter: usize) {
         self.0.retain(|(known, _), _| *known != voter);
     }
 
-    /// A member has voted; whether that is news.
+    /// Records a vote. Returns whether it is the member's first vote in that term.
     pub fn record(&mut self, voter: usize, term: i32, candidate: usize) -> Result<bool, String> {
         match self.0.insert((voter, term), candidate) {
             Some(first) if first != candidate => {

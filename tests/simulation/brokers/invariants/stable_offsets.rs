@@ -1,26 +1,28 @@
-//! A number of a queue means one message, whoever is asked and whenever; and a consumer is never sent back.
+//! Invariant: a queue offset always identifies the same message, on every broker and at every time, and a consumer is
+//! never moved backwards.
 
 use std::collections::BTreeMap;
 
-/// Messages that somebody was told of: where each begins, by queue and number.
+/// The physical offsets of the messages that clients have seen, by queue id and queue offset.
 #[derive(Debug, Default)]
 pub struct ObservedMessages {
     pub physical_offsets: BTreeMap<(i32, i64), i64>,
 }
 
 impl ObservedMessages {
-    /// A producer or consumer was told of a message.
+    /// Records a message that was reported to a producer or consumer. Fails if its queue offset identified another
+    /// message before.
     pub fn record(&mut self, queue: i32, queue_offset: i64, physical_offset: i64) -> Result<(), String> {
         match self.physical_offsets.insert((queue, queue_offset), physical_offset) {
             Some(other) if other != physical_offset => {
-                Err(format!("message {queue_offset} of queue {queue} lay at {other} and lies at {physical_offset} now"))
+                Err(format!("message {queue_offset} of queue {queue} was at {other} and is now at {physical_offset}"))
             }
             _ => Ok(()),
         }
     }
 }
 
-/// A consumer that was at `from` is told to go on at `next`.
+/// Checks that the next offset returned to a consumer is not below `from`, the offset that it requested.
 pub fn check_next(queue: i32, from: i64, next: i64) -> Result<(), String> {
     if next < from {
         return Err(format!("a consumer at {from} of queue {queue} is sent back to {next}"));

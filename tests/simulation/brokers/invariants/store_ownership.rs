@@ -1,10 +1,11 @@
-//! The folder of another broker is not opened, and nothing in it changes.
+//! Invariant: a broker neither opens nor modifies the store directory of another broker.
 
-/// Who was to open it did, or not; and what is in the folder afterwards is what was there, or not.
+/// Checks the outcome of starting `member` on another broker's store: whether it opened the store, and whether the
+/// files are unchanged.
 pub fn check(member: usize, is_opened: bool, is_unchanged: bool) -> Result<(), String> {
     match (is_opened, is_unchanged) {
-        (true, _) => Err(format!("member {member} has opened the folder of another broker")),
-        (false, false) => Err(format!("member {member} has changed the folder of another broker")),
+        (true, _) => Err(format!("member {member} has opened the store of another broker")),
+        (false, false) => Err(format!("member {member} has modified the store of another broker")),
         (false, true) => Ok(()),
     }
 }

@@ -1,40 +1,42 @@
-//! Numbers in a queue are given once: no two acknowledged messages have the same, unless the first was allowed to be lost.
+//! Invariant: each queue offset is assigned once. Two acknowledged messages never share one, unless the first message
+//! was allowed to be lost.
 
 use std::collections::BTreeMap;
 
-/// Acknowledged messages by queue and number.
+/// The physical offsets of acknowledged messages, by queue id and queue offset.
 #[derive(Debug, Default)]
 pub struct AssignedOffsets {
     assigned: BTreeMap<(i32, i64), i64>,
 }
 
 impl AssignedOffsets {
-    /// A message that begins at `physical` has this number.
+    /// Records that the message at `physical_offset` was assigned this queue offset. Fails if it was assigned before.
     pub fn assign(&mut self, queue: i32, offset: i64, physical_offset: i64) -> Result<(), String> {
         match self.assigned.insert((queue, offset), physical_offset) {
-            Some(other) => {
-                Err(format!("number {offset} of queue {queue} was given at {other} and at {physical_offset}"))
-            }
+            Some(other) => Err(format!(
+                "offset {offset} of queue {queue} was assigned to the messages at {other} and at {physical_offset}"
+            )),
             None => Ok(()),
         }
     }
 
-    /// The highest number of each queue.
+    /// Returns the highest assigned offset of each queue.
     pub fn highest_offsets(&self) -> BTreeMap<i32, i64> {
         self.assigned.keys().copied().collect()
     }
 
-    /// Where the newest message of a queue is.
+    /// Returns the physical offset of a queue's newest message.
     pub fn newest_physical_offset(&self, queue: i32) -> Option<i64> {
         self.assigned.range((queue, 0)..(queue + 1, 0)).next_back().map(|(_, physical_offset)| *physical_offset)
     }
 
-    /// The message that begins there has left its queue without a trace: if it was the newest, its number is free again.
+    /// Forgets the message at `physical_offset`, which corruption has removed from its queue. If it was the newest one,
+    /// its queue offset may be assigned again.
     pub fn forget(&mut self, physical_offset: i64) {
         self.assigned.retain(|_, assigned| *assigned != physical_offset);
     }
 
-    /// The log was cut by a power failure that was allowed to: what lay behind is forgotten.
+    /// Forgets all messages at or after `end`, which a power failure was allowed to lose.
     pub fn truncate(&mut self, end: i64) {
         self.assigned.retain(|_, physical_offset| *physical_offset < end);
     }

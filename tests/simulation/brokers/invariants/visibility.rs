@@ -1,13 +1,15 @@
-//! What a member shows of a queue is committed, and in one life its end never goes back.
+//! Invariant: a member exposes only committed messages in its queues, and a queue's max offset never decreases within
+//! one incarnation.
 
 use std::collections::BTreeMap;
 
-/// The ends of queues that one life has shown.
+/// The max offset of each queue, as last exposed by one incarnation.
 #[derive(Debug, Default)]
 pub struct VisibleEnds(BTreeMap<i32, i64>);
 
 impl VisibleEnds {
-    /// A queue ends at `end`; its last message begins at `last`, and everything below `committed` is committed.
+    /// Checks a queue with max offset `end` whose last message has the physical offset `last`. The log is committed up
+    /// to `committed`.
     pub fn observe(&mut self, queue: i32, end: i64, last: i64, committed: i64) -> Result<(), String> {
         let before = self.0.insert(queue, end).unwrap_or(0);
         if end < before {

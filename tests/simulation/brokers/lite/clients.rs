@@ -1,9 +1,10 @@
-//! Producers, two consumers and an administrator of a few lite topics, and the rules by which they judge:
+//! Simulated clients of a few lite topics: producers, two consumers and an administrator. They check these invariants:
 //!
-//! - Every stored message comes until a consumer acknowledges it, unless its parent was deleted or a leader has recorded
-//!   its expiry after at least a minute.
-//! - No message overtakes such a message. The ack of a client that was evicted before does not count.
-//! - An evicted client gets nothing more, however often it repeats its list.
+//! - Every stored message is delivered until a consumer acknowledges it, unless its parent topic was deleted or a
+//!   leader recorded the lite topic's expiry at least a minute after the send.
+//! - No message overtakes a message that still has to be delivered. An ack from a client that was already evicted does
+//!   not count.
+//! - An evicted client receives no more messages, however often it resends its subscription list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,28 +23,29 @@ use crate::disk::SimRng;
 const PARENT: &str = "chat";
 const GROUP: &str = "screens";
 const TOPICS: usize = 4;
-/// `lite.topic.expiration` of the parent. The worlds set their wall clocks forward by more than this.
+/// The `lite.topic.expiration` of the parent topic. The simulations step their wall clocks forward by more than this.
 pub const EXPIRATION_MILLIS: i64 = 60_000;
-/// After so many requests it is drawn anew which lite topics get messages, and whether the consumers are away.
+/// Number of requests after which the clients choose again which lite topics get messages and whether the consumers are
+/// idle.
 const PHASE_STEPS: u64 = 60;
 
-/// Planted between the clients and the product.
+/// A bug injected between the clients and the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LiteBug {
-    /// An ack counts for whoever holds its offset now.
+    /// An ack applies to the current delivery of its offset, even if that went to another client.
     AckByOffset,
-    /// A list that is repeated takes lite topics over.
+    /// Resending a subscription list takes lite topics over from the other client.
     ListTakesOver,
-    /// Replicas delete lite topics by themselves.
+    /// Replicas delete lite topics on their own, without a record from the leader.
     ReplicaExpires,
-    /// A new master believes that its offsets reflect all deletions.
+    /// A new master assumes that its consumer offsets already reflect all lite topic deletions.
     SkipReplay,
 }
 
-/// A process and one of its lives.
+/// A broker's index and incarnation number.
 pub type BrokerIncarnation = (usize, u64);
 
-/// What a request was for, and at which step it was made.
+/// The purpose of a request, needed to interpret its response. `step` is the step at which the request was made.
 #[derive(Clone, Debug)]
 pub enum RequestPurpose {
     Send(usize),
@@ -55,11 +57,11 @@ pub enum RequestPurpose {
 struct Message {
     topic: usize,
     sent_at: Millis,
-    /// Known once its send is answered.
+    /// The message's physical offset, known once its send has succeeded.
     position: Option<PhysicalOffset>,
     is_consumed: bool,
     is_deleted: bool,
-    /// The place of the first later message that came while this one was still owed.
+    /// The physical offset of the first later message that was delivered while this one was still outstanding.
     overtaken_by: Option<PhysicalOffset>,
 }
 
@@ -70,16 +72,16 @@ struct Delivery {
     pop_time: String,
     broker: BrokerIncarnation,
     step: u64,
-    /// Its client was evicted since.
+    /// Whether the client has been evicted from the lite topic since this delivery.
     is_evicted: bool,
 }
 
-/// What is known of one client and one lite topic.
+/// The state of one client's subscription to one lite topic.
 #[derive(Default)]
 struct SubscriptionState {
-    /// When the client asked for it last.
+    /// The step at which the client last subscribed.
     subscribed_at: u64,
-    /// Where and when it got a message of it last.
+    /// The broker that last delivered a message of this lite topic to the client, and the step of that delivery.
     last_served: Option<(BrokerIncarnation, u64)>,
     evicted_at: Option<u64>,
 }
@@ -87,22 +89,23 @@ struct SubscriptionState {
 pub struct Clients {
     rng: SimRng,
     pub bug: Option<LiteBug>,
-    /// Whether the parent and the group are deleted now and then.
+    /// Whether the parent topic and the consumer group are occasionally deleted.
     pub deletes: bool,
-    /// Whether an eviction that was answered survives the faults of this world.
+    /// Whether an acknowledged eviction survives the faults of this simulation.
     pub evictions_are_durable: bool,
     is_exclusive: bool,
     resets_offset_on_takeover: bool,
     step: u64,
     active_topics: Vec<usize>,
     consumers_are_idle: bool,
-    /// The answers that say that the parent or the group is missing.
+    /// Received response codes that show that the parent topic or the group is missing and must be created.
     missing_codes: BTreeSet<i32>,
     messages: Vec<Message>,
     unacked: Vec<Delivery>,
     subscriptions: BTreeMap<(usize, usize), SubscriptionState>,
     newest_pop_times: [String; TOPICS],
-    /// Lite topic, place and time of each expiry in the journal, and how many records were read.
+    /// The lite topic, physical offset and time of each expiry read from the journal, which has been read up to
+    /// `journal_offset`.
     expiries: Vec<(usize, PhysicalOffset, Millis)>,
     journal_offset: QueueOffset,
     pub late_acks: usize,
@@ -144,7 +147,8 @@ impl Clients {
         self.rng.below(limit as u64) as usize
     }
 
-    /// The next request for a broker whose wall clock says `now`. Once all is `calm`, one client consumes what is left.
+    /// Returns the next request for a broker whose wall clock reads `now`. Once `is_healed` is set, one client consumes
+    /// the remaining messages.
     pub fn next_request(&mut self, now: Millis, is_healed: bool) -> (Command, RequestPurpose) {
         self.step += 1;
         if self.step.is_multiple_of(PHASE_STEPS) {
@@ -205,7 +209,7 @@ impl Clients {
         let (number, topic) = (self.messages.len(), self.active_topics[index]);
         let (position, is_consumed, is_deleted, overtaken_by) = Default::default();
         self.messages.push(Message { topic, sent_at: sent, position, is_consumed, is_deleted, overtaken_by });
-        // No template: a send must not make the parent again as an ordinary topic.
+        // Name no valid default topic, so that a send cannot auto-create the parent as an ordinary topic.
         let mut send = command(request::SEND_MESSAGE_V2, &[("a", &"p"), ("b", &PARENT), ("c", &"none"), ("d", &1)]);
         ["e", "f", "g", "h"].iter().for_each(|name| send.ext.set(name, 0));
         send.ext.set("i", format!("__LITE_TOPIC\u{1}{topic}"));
@@ -215,7 +219,7 @@ impl Clients {
     fn subscribe(&mut self, client: usize, topic: usize) -> (Command, RequestPurpose) {
         let state = self.subscriptions.entry((client, topic)).or_default();
         (state.subscribed_at, state.evicted_at) = (self.step, None);
-        // Both options replay the lite topic from its beginning.
+        // The first two options both replay the lite topic from its beginning.
         let option = match self.random_below(20) {
             0 => json!({ "type": "POLICY", "value": 1 }),
             1 => json!({ "type": "TIMESTAMP", "value": 0 }),
@@ -227,7 +231,8 @@ impl Clients {
         )
     }
 
-    /// The clients listen to no notification, so a list has all that its client ever took.
+    /// Builds the request that resends a client's subscription list. The clients ignore eviction notifications, so the
+    /// list has every lite topic that the client ever subscribed to.
     fn resend_subscriptions(&self, client: usize) -> Command {
         let topics: Vec<usize> =
             (0..TOPICS).filter(|topic| self.subscriptions.contains_key(&(client, *topic))).collect();
@@ -284,13 +289,15 @@ impl Clients {
         Ok(())
     }
 
-    /// A broker has given a lite topic to the other client, which asked for it at `asked`.
+    /// Records that `broker` has moved a lite topic from the client `former` to the other client, which subscribed at
+    /// step `requested_at`.
     fn on_takeover(&mut self, broker: BrokerIncarnation, former: usize, topic: usize, requested_at: u64) {
         for delivery in &mut self.unacked {
             let is_affected = (delivery.client, self.messages[delivery.number].topic) == (former, topic);
             delivery.is_evicted |= is_affected && delivery.broker == broker && delivery.step < requested_at;
         }
-        // A takeover that waits for its time to be looked up may be overtaken by a later one.
+        // A takeover that waits for a timestamp lookup may be overtaken by a later takeover. So `former` only counts as
+        // evicted if it was served after it subscribed and before this request.
         if let Some(state) = self.subscriptions.get_mut(&(former, topic))
             && state
                 .last_served
@@ -310,9 +317,12 @@ impl Clients {
         for record in records(&response.body.to_bytes(), BodyCrc::Check).map(Result::unwrap) {
             let number: usize = String::from_utf8_lossy(record.body).parse().unwrap();
             let topic = self.messages[number].topic;
-            let state = self.subscriptions.get_mut(&(client, topic)).ok_or("a message comes to no subscriber")?;
+            let state = self
+                .subscriptions
+                .get_mut(&(client, topic))
+                .ok_or("a message was delivered to a client that never subscribed")?;
             if self.evictions_are_durable && state.evicted_at.is_some_and(|evicted_at| evicted_at < requested_at) {
-                return Err(format!("message {number} comes to client {client}, which was evicted"));
+                return Err(format!("message {number} was delivered to client {client}, which was evicted"));
             }
             state.last_served = Some((broker, self.step));
             same_batch.insert(number);
@@ -330,7 +340,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Learns from a leader's log which lite topics have expired.
+    /// Reads new lite topic expiries from the journal in a leader's store.
     pub fn read_journal(&mut self, view: &View) {
         let all = ScanLimit { messages: usize::MAX, bytes: usize::MAX };
         let run = view.scan_queue(LITE_JOURNAL, LITE_DELETIONS, self.journal_offset, all, ReadMode::Blocking).unwrap();
@@ -346,7 +356,7 @@ impl Clients {
         }
     }
 
-    /// Whether a leader has let a message expire, by a record before `limit`.
+    /// Returns whether a leader has legitimately expired the message with a journal record located before `limit`.
     fn has_expired(&self, message: &Message, limit: PhysicalOffset) -> bool {
         self.expiries.iter().any(|(topic, position, time)| {
             let is_between = message.position < Some(*position) && *position < limit;
@@ -363,12 +373,12 @@ impl Clients {
         !self.messages.iter().any(|message| self.is_expected(message))
     }
 
-    /// At the end, after [`Clients::read_journal`].
+    /// Checks that no message was skipped or overtaken. Call it at the end of a run, after [`Clients::read_journal`].
     pub fn check(&self) -> Result<(), String> {
         for (number, message) in self.messages.iter().enumerate() {
             let problem = match message.overtaken_by {
                 Some(later) if !self.has_expired(message, later) => "was overtaken",
-                _ if self.is_expected(message) => "never comes",
+                _ if self.is_expected(message) => "was never delivered",
                 _ => continue,
             };
             return Err(format!("skipped: message {number} of lite topic {} {problem}", message.topic));
@@ -377,7 +387,7 @@ impl Clients {
     }
 }
 
-/// Moves the group to the beginning of all lite topics.
+/// Builds a request that resets the group to the beginning of all lite topics.
 fn reset_offsets() -> Command {
     let mut reset = command(request::INVOKE_BROKER_TO_RESET_OFFSET, &[("topic", &PARENT), ("group", &GROUP)]);
     reset.ext.set("timestamp", 0);

@@ -1,7 +1,9 @@
-//! Lite topics at one master that crashes and loses its power; `dledger/lite.rs` and `controlled/lite.rs` have the same
-//! clients under changing leaders. Wall clocks jump forward, so that lite topics expire while all that goes on.
+//! Simulation of lite topics on one master that suffers crashes and power failures. The wall clock jumps forward, so
+//! that lite topics expire during a run. `dledger/lite.rs` and `controlled/lite.rs` run the same clients with
+//! failovers.
 //!
-//! `SIM_SEEDS=n cargo test --test simulation lite_seeds` runs so many of each, from `SIM_FROM`; `SIM_SEED=n` runs one.
+//! `SIM_SEEDS=n cargo test --test simulation lite_seeds` runs n seeds of each simulation, starting at `SIM_FROM`.
+//! `SIM_SEED=n` runs only seed n.
 
 pub mod clients;
 
@@ -13,9 +15,9 @@ use crate::brokers::timers::broker::Broker;
 use crate::disk::{Crash, SimRng};
 use clients::{Clients, EXPIRATION_MILLIS, LiteBug};
 
-/// The keys that let lite topics expire within a run.
+/// Configuration that lets lite topics expire within a run.
 pub const CONFIG_LINES: &str = "minLiteTTl = 0\nliteTtlCheckInterval = 250";
-/// How far a wall clock jumps.
+/// Size of a forward jump of the wall clock, enough to expire a lite topic.
 pub const JUMP_MILLIS: i64 = EXPIRATION_MILLIS + 1_000;
 
 const BUG_SEEDS: u64 = 60;
@@ -28,7 +30,7 @@ fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Runs the seeds that are asked for, or the `usual` number of them.
+/// Runs the seeds selected by the `SIM_*` environment variables, or `default_count` seeds.
 pub fn run_seeds(default_count: u64, run: RunSeed) {
     let from = env_number("SIM_FROM").unwrap_or(0);
     let seeds = env_number("SIM_SEED")
@@ -48,7 +50,7 @@ pub fn run_seeds(default_count: u64, run: RunSeed) {
     assert!(failed.is_empty() && consumed > 0 && expiries > 0, "{failed:#?}");
 }
 
-/// Some seed must break the rule that a mistake is against.
+/// Asserts that at least one seed violates the invariant that `bug` is meant to break.
 pub fn assert_bug_is_caught(bug: LiteBug, run: RunSeed) {
     let expected_violation = if bug == LiteBug::ListTakesOver { "evicted" } else { "skipped" };
     let is_caught = |seed: &u64| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(expected_violation));
@@ -56,7 +58,7 @@ pub fn assert_bug_is_caught(bug: LiteBug, run: RunSeed) {
     println!("{bug:?} is caught with seed {}", seed.unwrap_or_else(|| panic!("{bug:?} is not caught")));
 }
 
-/// [`Mistake::ReplicaExpires`], at a replica that does not lead.
+/// Injects `LiteBug::ReplicaExpires` by deleting all lite topics in the store of a replica that is not the leader.
 pub fn expire_at_replica(store: &mut Store) {
     for queue in store.view().lite_queues(None) {
         store.delete_topic(&queue);

@@ -1,10 +1,13 @@
-//! Admin operations while POP work is pending. One client sends, pops and administers, one request at a time, and repeats an operation until it succeeds.
-//! Its two groups share a retry topic, because their names are ambiguous.
+//! Simulation of admin operations while POP messages are in flight. One client sends, pops and administers, one request
+//! at a time, and retries each operation until it succeeds. Its two consumer groups share a retry topic, because
+//! joining group and topic gives the same name for both.
 //!
-//! A message that was skipped or deleted never comes again. Every other message comes, to its own group only, until it is acknowledged, and again after a
-//! rewind to before it. A rewind loses no older message. An ack with a handle from before an operation changes none of this.
+//! Invariants: a skipped or deleted message is never delivered again. Every other message is delivered, only to its own
+//! group, until it is acknowledged, and again after an offset reset to before it. An offset reset loses no older
+//! message. An ack with a receipt handle from before an operation changes none of this.
 //!
-//! `SIM_SEEDS=n cargo test --test simulation pop_admin_seeds` runs so many seeds of each world, `SIM_SEED=n` one.
+//! `SIM_SEEDS=n cargo test --test simulation pop_admin_seeds` runs n seeds of each simulation. `SIM_SEED=n` runs only
+//! seed n.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -19,22 +22,22 @@ use super::consumers::command;
 use crate::brokers::timers::broker::Broker;
 use crate::disk::{Crash, SimRng};
 
-/// Group and topic.
+/// Pairs of consumer group and topic that map to the same retry topic name.
 const GROUP_TOPIC_PAIRS: [(&str, &str); 2] = [("shop", "eu_orders"), ("shop_eu", "orders")];
 const QUEUES: i32 = 2;
 
-/// After so long without a response the client goes on.
+/// Time after which the client stops waiting for a response.
 const TIMEOUT_MILLIS: i64 = 1_000;
 
-/// Handles that the client keeps for late acks.
+/// Maximum number of stale receipt handles that the client keeps for late acks.
 const STALE_MAX: usize = 16;
 
-/// Planted between the client and the product.
+/// A bug injected between the client and the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PopAdminBug {
-    /// A skip is acknowledged and changes nothing.
+    /// A request to skip all messages succeeds but has no effect.
     SkipNothing,
-    /// A rewind skips instead.
+    /// An offset reset to the start skips to the end instead.
     ResetSkips,
 }
 
@@ -48,17 +51,17 @@ enum Operation {
     CreateGroup,
     Skip,
     ResetToStart,
-    /// Asks for the group's offset in queue 0, to rewind to the half of it.
+    /// Queries the group's consumer offset in queue 0, in order to reset it to half that value.
     QueryOffset,
     ResetFirstQueue(i64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MessageState {
-    /// Its send has not succeeded, so it may come or not.
+    /// The send has not succeeded, so the message may or may not be delivered.
     Unknown,
     Expected,
-    /// An ack was sent, whatever became of it.
+    /// An ack was sent, whether or not it succeeded.
     Consumed,
     Skipped,
     Deleted,
@@ -67,7 +70,7 @@ enum MessageState {
 struct Message {
     pair: usize,
     queue: i32,
-    /// Known once its send has succeeded.
+    /// The queue offset, known once the send has succeeded.
     offset: i64,
     state: MessageState,
 }
@@ -89,9 +92,9 @@ pub struct AdminClient {
     rng: SimRng,
     bug: Option<PopAdminBug>,
     is_tracing: bool,
-    /// Operations that have not succeeded yet, each with its pair.
+    /// Operations that have not succeeded yet, each with its index into `GROUP_TOPIC_PAIRS`.
     plan: VecDeque<(usize, Operation)>,
-    /// The number of the last request; what it is for and when it times out, while it has no response.
+    /// The number of the last request. `waiting` holds its purpose and deadline until the response arrives.
     requests: u64,
     waiting: Option<(RequestPurpose, Millis)>,
     queues: [i32; 2],
@@ -99,7 +102,8 @@ pub struct AdminClient {
     messages: Vec<Message>,
     unacked: Vec<Delivery>,
     stale: VecDeque<Delivery>,
-    /// Operations that found messages in flight, and acks that were sent after such an operation.
+    /// Number of operations that affected in-flight messages. `late_acks` counts the acks sent for such messages
+    /// afterwards.
     pub operations_with_in_flight: usize,
     pub late_acks: usize,
 }
@@ -129,10 +133,11 @@ impl AdminClient {
             return Err(format!("{operation:?} never succeeds"));
         }
         let expected = self.messages.iter().position(|message| message.state == MessageState::Expected);
-        expected.map_or(Ok(()), |number| Err(format!("message {number} was not acknowledged and does not come")))
+        expected.map_or(Ok(()), |number| Err(format!("message {number} was not acknowledged and does not come back")))
     }
 
-    /// The next request with its number; none while the last one may still be answered. When the client `is_finishing`, it only consumes.
+    /// Returns the next request and its number, or `None` while the previous request is still awaiting its response.
+    /// With `is_finishing`, the client stops sending and drains the queues.
     pub fn next_request(&mut self, now: Millis, is_finishing: bool) -> Option<(u64, Command)> {
         if self.waiting.is_some_and(|(_, until)| now < until) {
             return None;
@@ -260,7 +265,7 @@ impl AdminClient {
         (ack, RequestPurpose::Ack)
     }
 
-    /// A response that comes after its timeout is ignored.
+    /// Handles a response. A response to a request that the client has given up on is ignored.
     pub fn on_response(&mut self, request: u64, response: &Command) -> Result<(), String> {
         let Some((purpose, _)) = self.waiting.take_if(|_| request == self.requests) else { return Ok(()) };
         if self.is_tracing {
@@ -324,12 +329,13 @@ impl AdminClient {
             let number: usize = String::from_utf8_lossy(record.body).parse().unwrap();
             let message = &self.messages[number];
             if message.pair != pair {
-                return Err(format!("message {number} comes to another group: {handle}"));
+                return Err(format!("message {number} was delivered to the wrong group: {handle}"));
             }
             if matches!(message.state, MessageState::Skipped | MessageState::Deleted) {
-                return Err(format!("message {number} comes although it is {:?}: {handle}", message.state));
+                return Err(format!("message {number} was delivered although it is {:?}: {handle}", message.state));
             }
-            // After a rewind, a batch may hold two retries of one message. An ordered queue waits for the acks of both.
+            // After an offset reset, a batch may hold two retries of one message. An ordered queue waits for the acks
+            // of both.
             if in_response.insert(number) || !self.is_ordered[pair] {
                 self.unacked.retain(|delivery| delivery.number != number);
             }
@@ -339,7 +345,7 @@ impl AdminClient {
     }
 }
 
-/// Runs the seeds that are asked for, or the `usual` number of them.
+/// Runs the seeds selected by the `SIM_*` environment variables, or `default_count` seeds.
 pub fn run_seeds(default_count: u64, run: impl Fn(u64) -> Result<AdminClient, String>) {
     let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse::<u64>().ok());
     let from = env_number("SIM_FROM").unwrap_or(0);
@@ -354,7 +360,7 @@ pub fn run_seeds(default_count: u64, run: impl Fn(u64) -> Result<AdminClient, St
             Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
         }
     }
-    println!("{operations} operations met messages in flight, {late_acks} acks were late");
+    println!("{operations} operations affected in-flight messages, {late_acks} acks were late");
     assert!(failed.is_empty() && operations > 0 && late_acks > 0, "{failed:#?}");
 }
 

@@ -1,8 +1,9 @@
-//! Clients of two topics, one popped in order. They acknowledge, extend, give back and forget, always by the first handle, and judge by what they hear:
+//! Simulated POP clients of two topics, one of which is consumed in order. They acknowledge messages, change their
+//! invisible time, release them or forget them, always using the original receipt handle.
 //!
-//! Every message comes until somebody acknowledges it; none comes while it is hidden, or after an ack in time was answered; none overtakes another in
-//! the ordered topic. There an ack takes effect only when all messages before it are acknowledged, and a batch has no
-//! gaps.
+//! They check these invariants on the responses: every message is delivered until a consumer acknowledges it. No
+//! message is delivered while it is invisible, or after a timely ack has succeeded. In the ordered topic, no message
+//! overtakes another, an ack takes effect only when all earlier messages are acknowledged, and a batch has no gaps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,19 +19,19 @@ use crate::disk::SimRng;
 
 pub const TOPICS: [&str; 2] = ["popped", "ordered"];
 
-/// A steady clock may be fast, so only this share of an invisible time is certain.
+/// A broker's steady clock may run fast, so only this percentage of an invisible time is guaranteed.
 const GUARANTEED_INVISIBLE_PERCENT: i64 = 90;
 
-/// Planted between the clients and the product.
+/// A bug injected between the clients and the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PopBug {
-    /// The offset of the revive topic passes checkpoints that are alive.
+    /// The consumer offset of the revive topic advances past checkpoints that are still in flight.
     OffsetAhead,
-    /// An ack is answered before its record is safe.
+    /// An ack gets its response before its record is durable.
     RespondBeforeDurable,
-    /// An extension is answered and changes nothing.
+    /// A change of the invisible time succeeds but has no effect.
     ExtendNothing,
-    /// An ordered pop does not wait for what is in flight.
+    /// An ordered pop does not wait for in-flight messages.
     NeverBlock,
 }
 
@@ -41,7 +42,7 @@ pub struct Delivery {
     handle: String,
 }
 
-/// What a request was for.
+/// The purpose of a request, needed to interpret its response.
 #[derive(Clone, Debug)]
 pub enum RequestPurpose {
     Send(usize),
@@ -56,29 +57,30 @@ pub enum RequestPurpose {
 #[derive(Default)]
 struct Message {
     is_stored: bool,
-    /// Somebody has sent an ack, whatever became of it.
+    /// Whether a consumer has sent an ack, successful or not.
     is_consumed: bool,
     is_finished: bool,
-    /// Of its newest delivery; two may have one time.
+    /// The pop time of the newest delivery. Two deliveries may have the same pop time.
     pop_time: Millis,
     handle: String,
     invisible_until: Millis,
-    /// An ack of its newest delivery was sent.
+    /// Whether an ack was sent for the newest delivery.
     is_ack_sent: bool,
 }
 
 pub struct Consumers {
     rng: SimRng,
     bug: Option<PopBug>,
-    /// Whether what was answered survives the faults of this world. Nothing may be lost either way.
+    /// Whether the effect of a successful request survives the faults of this simulation. No message may be lost either
+    /// way.
     pub responses_are_durable: bool,
     messages: Vec<Message>,
     unacked: Vec<Delivery>,
     /// Offsets that were consumed in each queue of the ordered topic.
     consumed: BTreeMap<i32, BTreeSet<i64>>,
-    /// The messages that were delivered of each queue of the ordered topic, by offset.
+    /// The numbers of the delivered messages of the ordered topic, by queue id and queue offset.
     ordered_deliveries: BTreeMap<i32, BTreeMap<i64, usize>>,
-    /// Groups that have popped once.
+    /// Number of groups created by `first_pop`, each of which pops only once.
     new_groups: usize,
     pub redeliveries: usize,
 }
@@ -111,7 +113,7 @@ impl Consumers {
 
     pub fn check_done(&self) -> Result<(), String> {
         let unconsumed = self.messages.iter().position(|message| message.is_stored && !message.is_consumed);
-        unconsumed.map_or(Ok(()), |number| Err(format!("message {number} was never acknowledged and does not come")))
+        unconsumed.map_or(Ok(()), |number| Err(format!("message {number} was never acknowledged and is not delivered")))
     }
 
     pub fn send(&mut self) -> (Command, RequestPurpose) {
@@ -125,7 +127,8 @@ impl Consumers {
         (Command { body: number.to_string().into_bytes().into(), ..send }, RequestPurpose::Send(number))
     }
 
-    /// What a consumer does next. At the end, when they are `diligent`, they acknowledge all that they get.
+    /// Returns a consumer's next request. With `is_draining`, at the end of a run, consumers acknowledge everything
+    /// they receive.
     pub fn consume(&mut self, now: Millis, is_draining: bool) -> (Command, RequestPurpose) {
         if self.bug == Some(PopBug::OffsetAhead) && self.rng.percent(5) {
             let topic = "rmq_sys_REVIVE_LOG_DefaultCluster";
@@ -165,7 +168,8 @@ impl Consumers {
         (pop, RequestPurpose::Pop(topic))
     }
 
-    /// A new group pops as gRPC clients do. All messages are recent, so it must begin with the first one.
+    /// Builds the first pop of a new group, as gRPC clients send it. All messages are recent, so the group must start
+    /// at the first one.
     pub fn first_pop(&mut self) -> (Command, RequestPurpose) {
         self.new_groups += 1;
         let (group, topic) = (format!("new{}", self.new_groups), self.random_topic());
@@ -208,7 +212,7 @@ impl Consumers {
         (change, RequestPurpose::ChangeInvisibleTime(delivery, until))
     }
 
-    /// The message of a delivery that is certainly not over.
+    /// Returns the delivery's message, if this is its newest delivery and it is guaranteed to be still invisible.
     fn current_message(&mut self, delivery: &Delivery, now: Millis) -> Option<&mut Message> {
         Some(&mut self.messages[delivery.number])
             .filter(|known| known.handle == delivery.handle && now < known.invisible_until)
@@ -268,7 +272,7 @@ impl Consumers {
             {
                 return Err(format!("message {number} overtakes another: {handle}"));
             }
-            // The answer of a leader that was held up.
+            // Ignore a delayed response from a leader that was stalled: a newer delivery is already known.
             if handle.pop_time < self.messages[number].pop_time {
                 continue;
             }
@@ -279,13 +283,14 @@ impl Consumers {
             if self.responses_are_durable && (message.is_finished || handle.pop_time < message.invisible_until) {
                 let when = if message.is_finished { "after its ack" } else { "while it is hidden" };
                 return Err(format!(
-                    "message {number} of {topic} comes {when}: {handle}, before at {}",
+                    "message {number} of {topic} was delivered {when}: {handle}, previously at {}",
                     message.pop_time
                 ));
             }
             self.redeliveries += usize::from(message.pop_time.0 > 0);
             (message.pop_time, message.handle, message.is_ack_sent) = (handle.pop_time, handle.to_string(), false);
-            // A master that has waited for its slaves in vain answers when the time is over, and has promised nothing.
+            // A master that times out waiting for its slaves responds after the invisible time has passed, and then
+            // guarantees no invisibility.
             let until = handle.pop_time.plus(handle.invisible_time * GUARANTEED_INVISIBLE_PERCENT / 100);
             message.invisible_until = if now < until { until } else { handle.pop_time };
             self.unacked.push(Delivery { number, topic, handle: handle.to_string() });
@@ -293,11 +298,11 @@ impl Consumers {
         Ok(())
     }
 
-    /// An ordered message was delivered, which voids the acks of the messages behind it.
+    /// Records the delivery of an ordered message, which invalidates the acks of the later messages in its queue.
     fn on_ordered_delivery(&mut self, handle: &Handle<'_>, number: usize, begins_batch: bool) {
         let queue = self.ordered_deliveries.entry(handle.queue.0).or_default();
         queue.insert(handle.offset.0, number);
-        // The answer of an earlier delivery may have been lost.
+        // The response that carried an earlier message may have been lost, so that message may be unknown here.
         let is_done = |offset| queue.get(&offset).is_some_and(|earlier| self.messages[*earlier].is_finished);
         let has_unacked_predecessor = !(0..handle.offset.0).all(is_done);
         let first_invalidated = if has_unacked_predecessor { handle.offset.0 } else { handle.offset.0 + 1 };

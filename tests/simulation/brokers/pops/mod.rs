@@ -1,6 +1,7 @@
-//! POP at one master that crashes, loses its power and cleans its log; `dledger/` and `controlled/` have the same consumers under changing leaders.
+//! Simulation of POP on one master with crashes, power failures and commit log cleanup. `dledger/` and `controlled/`
+//! run the same consumers with failovers.
 //!
-//! `SIM_SEEDS=n cargo test --test simulation pop_seeds` runs so many of each, `SIM_SEED=n` one.
+//! `SIM_SEEDS=n cargo test --test simulation pop_seeds` runs n seeds of each simulation. `SIM_SEED=n` runs only seed n.
 
 pub mod admin;
 pub mod consumers;
@@ -19,7 +20,7 @@ const BUG_SEEDS: u64 = 40;
 const MESSAGES: usize = 150;
 const FAULTY_STEPS: usize = 600;
 
-/// Runs the seeds that are asked for, or the `usual` number of them.
+/// Runs the seeds selected by the `SIM_*` environment variables, or `default_count` seeds.
 pub fn run_seeds(default_count: u64, run: impl Fn(u64) -> Result<Consumers, String>) {
     let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse().ok());
     let from = env_number("SIM_FROM").unwrap_or(0);
@@ -34,11 +35,11 @@ pub fn run_seeds(default_count: u64, run: impl Fn(u64) -> Result<Consumers, Stri
             Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
         }
     }
-    println!("{finished} messages acknowledged in time, {redeliveries} came again");
+    println!("{finished} messages acknowledged in time, {redeliveries} redeliveries");
     assert!(failed.is_empty() && finished > 0 && redeliveries > 0, "{failed:#?}");
 }
 
-/// Some seed must break the rule that a mistake is against.
+/// Asserts that at least one seed violates the invariant that `bug` is meant to break.
 pub fn assert_bug_is_caught(bug: PopBug, run: fn(u64, Option<PopBug>) -> Result<Consumers, String>) {
     let expected_violation = match bug {
         PopBug::OffsetAhead => "never acknowledged",
@@ -64,7 +65,8 @@ fn run(seed: u64, bug: Option<PopBug>) -> Result<Consumers, String> {
     let sends =
         (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.push_command(command), purpose));
     let mut pending: BTreeMap<_, RequestPurpose> = sends.collect();
-    // The messages themselves are on disk. After a minute the consume queues are too, so a restart finds them cold.
+    // Wait until the messages are flushed. After a minute the consume queues are flushed too, so that a restart finds
+    // them outside the page cache.
     broker.advance(if seed.is_multiple_of(2) { 20_000 } else { 70_000 });
     for step in 0..3 * FAULTY_STEPS {
         for (id, response) in broker.replies.drain(..) {
@@ -91,13 +93,14 @@ fn pop_seeds_of_one_master() {
     run_seeds(6, |seed| run(seed, None));
 }
 
-/// The offset of a retry queue is saved, and the messages before it go with the power.
+/// Regression seeds in which the consumer offset of a retry queue is saved, and a power failure then loses the messages
+/// below it.
 #[test]
 fn new_messages_are_not_stored_below_the_consumer_offset() {
     assert_eq!([335, 419].map(|seed| run(seed, None).err()), [None, None]);
 }
 
-/// Two pops of one queue are written together, and the power goes between their checkpoints.
+/// Regression seed in which two pops of one queue are written together, and the power fails between their checkpoints.
 #[test]
 fn a_checkpoint_does_not_skip_messages_of_the_next_checkpoint() {
     assert_eq!(run(146, None).err(), None);
@@ -110,7 +113,7 @@ fn injected_pop_bugs_of_one_master_are_caught() {
     }
 }
 
-/// Topic and body of what a pop hides for ten minutes.
+/// Pops messages with an invisible time of ten minutes and returns the topic and body of each.
 fn pop(broker: &mut Broker, order: &str) -> Vec<String> {
     let base_fields = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("order", order)];
     let fields = [&base_fields[..], &[("maxMsgNums", "9"), ("invisibleTime", "600000")]].concat();

@@ -1,4 +1,4 @@
-//! One master on a simulated disk, whose time passes when a test says so.
+//! A single master on a simulated disk, with a clock that the test advances.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use mqcontainer::store::{Progress, ReadMode, ScanLimit, View};
 use crate::brokers::turn_effects::{FileKind, FileWrite, TurnEffects};
 use crate::disk::{Crash, SimDisk};
 
-/// A whole second.
+/// The wall clock time at which every test starts. It falls on a whole second.
 pub const START_MILLIS: i64 = 1_700_000_000_000;
 pub const TOPIC: &str = "T";
 const TURNS_MAX: usize = 10_000;
@@ -31,13 +31,13 @@ pub struct Broker {
     pub disk: SimDisk,
     pub now: Now,
     pub machine: Machine,
-    /// What has come to the topic: each body, and when it was stored, since [`START_MILLIS`].
+    /// The messages that have arrived in `TOPIC`: each body with its store time in milliseconds since [`START_MILLIS`].
     pub delivered: Vec<(String, i64)>,
     config: Arc<config::Broker>,
     inputs: Inputs,
-    /// Answers that nobody has taken.
+    /// Responses that the test has not collected yet.
     pub replies: Vec<(RequestId, Command)>,
-    /// Requests to clients that nobody has taken.
+    /// Requests from the broker to clients that the test has not collected yet.
     pub pushes: Vec<Command>,
     requests: u64,
 }
@@ -88,7 +88,7 @@ impl Broker {
         self.machine.store.view()
     }
 
-    /// It dies, and is started again so much later.
+    /// Crashes the broker and restarts it `millis` later.
     pub fn crash(&mut self, crash: Crash, millis: i64) {
         self.disk.crash(crash);
         self.now = self.now.plus(millis);
@@ -96,7 +96,7 @@ impl Broker {
         self.delivered.truncate(usize::try_from(self.view().queue_range(TOPIC, QueueId(0)).max.0).unwrap());
     }
 
-    /// One turn, of whose wishes nothing is done.
+    /// Runs one turn and returns its effects without executing them.
     pub fn turn_without_effects(&mut self) -> TurnEffects {
         let mut effects = TurnEffects::new(self.view());
         self.disk.set_now(self.now.wall.0);
@@ -106,7 +106,7 @@ impl Broker {
         effects
     }
 
-    /// One turn, and all that it asks for.
+    /// Runs one turn and executes its effects.
     pub fn turn(&mut self) {
         let mut effects = self.turn_without_effects();
         self.replies.append(&mut effects.replies);
@@ -148,7 +148,8 @@ impl Broker {
         }
     }
 
-    /// Time passes; it has a turn only when it has asked for one.
+    /// Advances time by `millis`. After an initial turn, the broker only runs when it has inputs or reaches one of its
+    /// deadlines.
     pub fn advance(&mut self, millis: i64) {
         let end = self.now.steady.plus(millis);
         for _ in 0..TURNS_MAX {
@@ -161,17 +162,17 @@ impl Broker {
                 }
             }
         }
-        panic!("a broker that is never done");
+        panic!("the broker never becomes idle");
     }
 
-    /// A request for the next turn.
+    /// Builds a request and queues it for the next turn.
     fn push_request(&mut self, code: i32, fields: &[(&str, &str)], body: &str) {
         let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
         fields.iter().for_each(|(name, value)| command.ext.set(name, value));
         self.push_command(command);
     }
 
-    /// Any request for the next turn.
+    /// Queues a request for the next turn and returns its id.
     pub fn push_command(&mut self, command: Command) -> RequestId {
         self.requests += 1;
         let client = Client { connection: ConnectionId(1), remote: (Ipv4Addr::LOCALHOST, 1).into() };
@@ -179,11 +180,11 @@ impl Broker {
         RequestId(self.requests)
     }
 
-    /// The response to the last request.
+    /// Runs the broker until it is idle and returns the response to the last request.
     pub fn last_response(&mut self) -> Command {
         self.replies.clear();
         self.advance(0);
-        self.replies.pop().expect("an answer").1
+        self.replies.pop().expect("the broker should have responded").1
     }
 
     pub fn call(&mut self, code: i32, fields: &[(&str, &str)]) -> Command {
@@ -191,7 +192,7 @@ impl Broker {
         self.last_response()
     }
 
-    /// A message for the next turn; its body is its key too.
+    /// Queues a send for the next turn. The body also serves as the message's unique key.
     pub fn push_message(&mut self, topic: &str, body: &str, extra_properties: &[(&str, &str)]) {
         let properties = properties::from_pairs(extra_properties.iter().copied().chain([("UNIQ_KEY", body)]));
         let numeric_fields = [("d", "1"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0")];
@@ -204,7 +205,7 @@ impl Broker {
         self.last_response()
     }
 
-    /// Sends a timer for so long after [`START_MILLIS`]; its handle.
+    /// Sends a timer message that is due `at` ms after [`START_MILLIS`], and returns its recall handle.
     pub fn send_timer(&mut self, body: &str, at: i64) -> String {
         let response = self.send(body, &[("TIMER_DELIVER_MS", &(START_MILLIS + at).to_string())]);
         response.ext.get("recallHandle").unwrap_or_else(|| panic!("{response:?}")).to_owned()
@@ -214,13 +215,13 @@ impl Broker {
         self.call(request::RECALL_MESSAGE, &[("topic", TOPIC), ("recallHandle", handle)])
     }
 
-    /// Other messages fill the present file of the log.
+    /// Sends about 18 KB of messages to another topic, to fill up the current commit log file.
     pub fn fill_commit_log_file(&mut self) {
         (0..6).for_each(|_| self.push_message("other", &"x".repeat(3_000), &[]));
         self.advance(0);
     }
 
-    /// What has come, as `body@time`.
+    /// Returns the delivered messages as a space-separated list of `body@time`.
     pub fn delivery_history(&self) -> String {
         self.delivered.iter().map(|(body, at)| format!("{body}@{at}")).collect::<Vec<_>>().join(" ")
     }

@@ -1,4 +1,5 @@
-//! Timers of one master: scenes, and seeds with crashes, retention and clocks. Changes of the leader are in `dledger/timers.rs`.
+//! Tests of timer messages on one master: fixed scenarios, and seeded runs with crashes, retention and clock steps.
+//! `dledger/timers.rs` covers failovers.
 
 pub mod broker;
 mod topic_changes;
@@ -106,12 +107,16 @@ fn a_burst_keeps_its_order_and_delays_no_later_timer() {
     broker.advance(4_900);
     let metrics = broker.call(request::GET_TIMER_METRICS, &[]).body.to_bytes();
     assert!(String::from_utf8_lossy(&metrics).contains(r#""T":{"count":10001,"#), "{metrics:?}");
-    // A slow machine.
+    // Simulate a slow machine that runs only one turn every 100 ms.
     for _ in 0..10 {
         broker.now = broker.now.plus(100);
         broker.turn();
     }
-    let later = broker.delivered.iter().position(|(body, _)| body == "later").expect("it has come");
+    let later = broker
+        .delivered
+        .iter()
+        .position(|(body, _)| body == "later")
+        .expect("the later timer should have been delivered");
     assert!(later > 0 && broker.delivered.len() < BURST / 2, "{later} of {}", broker.delivered.len());
     broker.crash(Crash::Process, 0);
     broker.advance(5_000);
@@ -123,7 +128,8 @@ fn a_burst_keeps_its_order_and_delays_no_later_timer() {
 
 #[test]
 fn timers_and_recalls_are_copied_before_their_file_is_deleted() {
-    // Expired; above diskSpaceCleanForciblyRatio; too full for sends.
+    // The cases: the file has expired; usage is above `diskSpaceCleanForciblyRatio`; the disk is too full to accept
+    // sends.
     for (downtime, used) in [(4 * DAY, 0.8), (0, 0.88), (0, 0.95)] {
         let mut broker = Broker::new(0, RECALL_CONFIG);
         let [_, early, late] = ["kept", "recalled early", "recalled late"].map(|body| broker.send_timer(body, 5 * DAY));
@@ -132,7 +138,7 @@ fn timers_and_recalls_are_copied_before_their_file_is_deleted() {
         broker.disk.set_used_ratio(Some(used));
         broker.crash(Crash::Process, downtime);
         broker.advance(20_000);
-        assert!(broker.view().log_range().0.0 > 0, "the first file is gone with {used}");
+        assert!(broker.view().log_range().0.0 > 0, "the first file should be deleted at disk usage {used}");
         broker.disk.set_used_ratio(None);
         broker.crash(Crash::Power, 5 * DAY - downtime - 30_000);
         assert_eq!(broker.recall(&late).code, 0);
@@ -141,8 +147,8 @@ fn timers_and_recalls_are_copied_before_their_file_is_deleted() {
     }
 }
 
-/// The timer is copied forward behind its recall and behind more timers than one batch holds. The wheel is rebuilt after the first batch, as that of a
-/// new replica would be.
+/// Retention copies the timer forward, so that it follows its recall and more timers than one batch holds. The timer
+/// wheel is rebuilt after the first batch, as it would be on a new replica.
 #[test]
 fn a_recall_stays_in_force_until_its_whole_slot_is_delivered() {
     const OTHERS: usize = 600;
@@ -178,7 +184,7 @@ fn timers_on_a_nearly_full_disk_are_not_copied_repeatedly() {
     broker.disk.set_used_ratio(Some(0.88));
     broker.advance(300_000);
     let (first, end) = broker.view().log_range();
-    assert!(first.0 > 0 && end.0 < 3 * stored, "{stored} bytes are now {first} to {end}");
+    assert!(first.0 > 0 && end.0 < 3 * stored, "a log of {stored} bytes now spans {first} to {end}");
     broker.crash(Crash::Process, DAY);
     broker.advance(1_000);
     assert_eq!(broker.delivered.len(), 20);
@@ -285,7 +291,8 @@ fn a_timer_cannot_target_a_topic_that_rejects_sends() {
     assert!(!broker.view().topics().contains(&"SCHEDULE_TOPIC_XXXX".into()));
 }
 
-/// Whatever happens, the topic has each timer that was not recalled once, and none before its time.
+/// Runs one seed and checks that, despite all faults, each timer that was not recalled is delivered exactly once and
+/// not before it is due.
 fn run(seed: u64) {
     let (mut rng, mut broker) =
         (SimRng::new(seed), Broker::new(seed, &format!("{RECALL_CONFIG}\nflushDiskType = \"SYNC_FLUSH\"")));
@@ -313,9 +320,10 @@ fn run(seed: u64) {
     broker.crash(Crash::Power, 20 * DAY);
     broker.advance(5_000);
     for (body, delivered_at) in &broker.delivered {
-        let (at, _) =
-            waiting.remove(body).unwrap_or_else(|| panic!("seed {seed}: {body} comes again, or was recalled"));
-        assert!(*delivered_at >= at, "seed {seed}: {body} comes at {delivered_at} instead of {at}");
+        let (at, _) = waiting
+            .remove(body)
+            .unwrap_or_else(|| panic!("seed {seed}: {body} was delivered twice or after its recall"));
+        assert!(*delivered_at >= at, "seed {seed}: {body} was delivered at {delivered_at} instead of {at}");
     }
     assert!(waiting.is_empty(), "seed {seed}: lost {:?}", waiting.keys());
     assert_eq!(broker.view().timer_metrics().map_or(0, |wheel| wheel.all.waiting), 0, "seed {seed}");

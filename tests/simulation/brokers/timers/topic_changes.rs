@@ -1,8 +1,11 @@
-//! An operator deletes, re-creates and shrinks a topic while its timers, delayed messages and transactions are pending, among crashes and retention.
+//! Simulation of topic changes: an operator deletes, re-creates and shrinks a topic while its timers, delayed messages
+//! and transactions are pending, with crashes and retention in between.
 //!
-//! Whatever was sent since the last deletion arrives, in a queue that is read at that moment; nothing older does.
+//! Invariant: every message sent since the last deletion arrives in a queue that is readable at that moment, and no
+//! older message arrives.
 //!
-//! `SIM_SEEDS=n cargo test --test simulation topic_changes_of_a_master` runs so many (from `SIM_FROM`), `SIM_SEED=n` one.
+//! `SIM_SEEDS=n cargo test --test simulation
+//! topic_changes_of_a_master` runs n seeds, starting at `SIM_FROM`. `SIM_SEED=n` runs only seed n.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,10 +36,10 @@ struct World {
     first_valid: u64,
     sent: u64,
     pending: BTreeSet<u64>,
-    /// Open transactions, with their half message.
+    /// Open transactions by message number, each with the offsets of its half message.
     open_transactions: BTreeMap<u64, (QueueOffset, PhysicalOffset)>,
     consumer_offsets: [QueueOffset; QUEUES_MAX as usize],
-    /// Messages that were pending when their topic was deleted.
+    /// Number of messages that were pending when their topic was deleted.
     cancelled: usize,
 }
 
@@ -87,7 +90,8 @@ impl World {
         self.sent += 1;
     }
 
-    /// Commits the oldest open transaction. Nobody answers checks here, so it is skipped if retention has deleted the copy that its producer knows.
+    /// Commits the oldest open transaction. The producer here ignores check-backs and knows only the original half
+    /// message, so the commit is skipped if retention has deleted that.
     fn commit(&mut self) {
         self.broker.advance(0);
         let Some((number, (offset, physical_offset))) = self.open_transactions.pop_first() else { return };
@@ -124,7 +128,7 @@ impl World {
         }
     }
 
-    /// The consumer keeps up, so that retention takes nothing that it has not read.
+    /// Advances time and consumes along the way, so that retention deletes no unread message.
     fn advance(&mut self, millis: u64) {
         for _ in 0..millis.div_ceil(500) {
             self.broker.advance(500);
@@ -133,7 +137,7 @@ impl World {
     }
 }
 
-/// Returns how many pending messages were cancelled.
+/// Runs one seed and returns how many pending messages were cancelled.
 fn run(seed: u64) -> usize {
     let mut world = World {
         seed,

@@ -1,4 +1,5 @@
-//! Disks that turn a bit while a broker is down, and people who delete what is derived from its log.
+//! Store corruption faults: while a broker is down, a bit flips in its commit log, and files derived from the log are
+//! deleted.
 
 use std::ops::Range;
 
@@ -6,23 +7,23 @@ use mqcontainer::protocol::record::{BodyCrc, RecordView};
 
 use super::*;
 
-/// Of a hundred starts behind which a bit is turned in runs that have this fault.
+/// Percentage of broker starts that are preceded by a bit flip, in runs that have this fault.
 const BIT_FLIP_PERCENT: u64 = 30;
 
-/// What became of the logs.
+/// The corruption injected during a run.
 pub struct Corruption {
     rng: SimRng,
-    /// Whether bits turn in this run.
+    /// Whether this run flips bits.
     is_enabled: bool,
-    /// Records that are not what they were, in some log.
+    /// The physical offset ranges of records that are corrupt in some member's log.
     corrupt_at: Vec<Range<i64>>,
-    /// What they are now.
+    /// The bytes of those records after the bit flip.
     corrupt_records: Vec<Vec<u8>>,
-    /// The queue of a message whose topic, queue or number was hit: of these there is no checksum.
+    /// The queue id of a message whose topic, queue id or queue offset was corrupted. No checksum covers these fields.
     affected_queue: Option<i32>,
 }
 
-/// Where a record has the number of its queue, and its own in it.
+/// Byte ranges of the queue id and, below, the queue offset within a record.
 const QUEUE_ID_BYTES: Range<usize> = 12..16;
 const QUEUE_OFFSET_BYTES: Range<usize> = 20..28;
 
@@ -32,12 +33,12 @@ impl Corruption {
         Corruption { rng, is_enabled, corrupt_at: Vec::new(), corrupt_records: Vec::new(), affected_queue: None }
     }
 
-    /// Whether the record that begins there was damaged.
+    /// Returns whether the record at this physical offset was corrupted.
     pub fn corrupt_at(&self, position: i64) -> bool {
         self.corrupt_at.iter().any(|range| range.contains(&position))
     }
 
-    /// How far queues are, without one that may have another end where a bit has turned.
+    /// Returns `ends` without the queue whose max offset may differ between members because of a bit flip.
     pub fn comparable_ends(&self, mut ends: offset_continuity::MaxOffsets) -> offset_continuity::MaxOffsets {
         if let Some(affected_queue) = self.affected_queue {
             ends.values_mut().for_each(|queues| queues.retain(|queue, _| *queue != affected_queue));
@@ -45,7 +46,7 @@ impl Corruption {
         ends
     }
 
-    /// A part of a log without the records that may differ.
+    /// Returns the log bytes that start at `at` with the corrupt records zeroed, so that logs can be compared.
     pub fn mask_corruption(&self, at: PhysicalOffset, log: Bytes) -> Bytes {
         if self.corrupt_at.is_empty() {
             return log;
@@ -61,19 +62,20 @@ impl Corruption {
 }
 
 impl Corruption {
-    /// Whether the disk has damaged the record at a position.
+    /// Returns whether the record at this physical offset was corrupted.
     pub(super) fn is_corrupt_at(&self, position: i64) -> bool {
         self.corrupt_at.iter().any(|range| range.contains(&position))
     }
 
-    /// Whether a message with this body was damaged: its times may be other ones.
+    /// Returns whether the message with this body was corrupted, in which case its timestamps may be wrong.
     pub(super) fn is_body_corrupt(&self, body: &[u8]) -> bool {
         self.corrupt_records.iter().any(|record| record.windows(body.len()).any(|part| part == body))
     }
 }
 
 impl World {
-    /// One record at most is hit in a run, so that whatever else is lost was lost by the program.
+    /// Possibly flips a bit in the member's commit log before it starts. At most one record is corrupted per run, so
+    /// any other loss is the broker's fault.
     pub(super) fn corrupt_before_start(&mut self, member: usize, disk: &SimDisk) {
         let is_injected = self.bug == Some(Bug::TruncateAtCorruption);
         let wanted = if self.bug.is_some() { is_injected } else { self.corruption.is_enabled };
@@ -82,7 +84,7 @@ impl World {
         }
         let store = self.members[member].config.store.clone();
         let records = disk.records(&store.commit_log);
-        // The newest ones may be torn; and a log of few records has no middle.
+        // Spare the last ten records, where corruption could pass for a torn tail. A shorter log is left alone.
         let Some(older_count) = records.len().checked_sub(10).filter(|older_count| *older_count > 0) else { return };
         let (path, base, range) =
             records[usize::try_from(self.corruption.rng.below(older_count as u64)).unwrap()].clone();
@@ -115,7 +117,10 @@ impl World {
                 .for_each(|f| disk.delete_durably(f));
         }
         self.trace(|| {
-            format!("a bit of {member} turns in byte {offset_in_record} of the record at {position}; {deleted_mask:03b} of what is derived is gone")
+            format!(
+                "{member}: flipped a bit in byte {offset_in_record} of the record at {position}; deleted derived \
+                 files (mask {deleted_mask:03b})"
+            )
         });
         self.coverage.flipped_bits += 1;
         self.corruption.corrupt_records.push(disk.content(&path).unwrap_or_default()[range.clone()].to_vec());
@@ -123,7 +128,8 @@ impl World {
     }
 }
 
-/// Where a record has its topic. With a turned bit there, or in its queue, it is a whole message of another queue.
+/// Returns the byte range of a record's topic. A bit flip there, or in the queue id, yields a valid message of another
+/// queue.
 fn topic_range(record: &[u8]) -> Range<usize> {
     let Ok(view) = RecordView::parse(record, BodyCrc::Trust) else { return 0..0 };
     let end = record.len() - view.properties.len() - 2;

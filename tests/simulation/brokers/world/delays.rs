@@ -1,4 +1,5 @@
-//! Delayed messages: when each is due, when it comes, and the other masters that take those of an acting slave.
+//! Tracking of delayed messages: when each is due and when it is delivered. Also simulates the other masters to which
+//! an acting master escapes its due messages.
 
 use mqcontainer::broker::engine::action::AfterEscape;
 use mqcontainer::broker::read_delayed_entries;
@@ -10,19 +11,20 @@ use crate::brokers::invariants::delayed_delivery;
 use crate::brokers::load::TOPIC;
 use crate::brokers::member::DELAY_LEVEL_MILLIS;
 
-/// What producers want to come later.
+/// The delayed messages that producers have sent.
 pub(super) struct DelayedMessages {
     rng: SimRng,
     sent: BTreeMap<Vec<u8>, DelayedMessage>,
-    /// How far the wall clock of each machine is ahead, from when on.
+    /// For each host, the history of its wall clock offset as pairs of start time and offset.
     clock_offsets: Vec<Vec<(i64, i64)>>,
 }
 
 struct DelayedMessage {
     sent_at: i64,
-    /// By the steady clock, and by the wall clock that has stored it.
+    /// The due time by the steady clock, and by the wall clock of the broker that stored the message.
     due: [i64; 2],
-    /// Where it is since it came; none of one that another master has.
+    /// The physical offset of each delivery, or `None` if the delivery is not expected in this group's log, as after an
+    /// escape to another master.
     deliveries: Vec<Option<i64>>,
 }
 
@@ -31,26 +33,28 @@ impl DelayedMessages {
         DelayedMessages { rng, sent: BTreeMap::new(), clock_offsets: vec![vec![(START_MILLIS, 0)]; machines] }
     }
 
-    /// A producer sends one.
+    /// Records that a producer has sent a delayed message.
     pub(super) fn sent(&mut self, body: Vec<u8>, level: usize, now: Now) {
         let delay = DELAY_LEVEL_MILLIS[level - 1];
         let due = [now.steady.0 + delay, now.wall.0 + delay];
         self.sent.insert(body, DelayedMessage { sent_at: now.steady.0, due, deliveries: Vec::new() });
     }
 
-    /// The clock of a machine was set.
+    /// Records a step of a host's wall clock.
     pub(super) fn on_clock_step(&mut self, node: usize, now: i64, clock_offset: i64) {
         self.clock_offsets[node].push((now, clock_offset));
     }
 
-    /// How far a machine's clock was ahead at the most since then: once it has said that a message is due, that may come.
+    /// Returns the largest offset that a host's wall clock has had since `since`. Once the clock has shown a message as
+    /// due, the message may be delivered even if the clock is set back.
     fn max_clock_offset(&self, node: usize, since: i64) -> i64 {
         let clocks = &self.clock_offsets[node];
         let log_start = clocks.iter().rposition(|(at, _)| *at <= since).unwrap_or(0);
         clocks[log_start..].iter().map(|(_, clock_offset)| *clock_offset).max().unwrap_or(0)
     }
 
-    /// The leader's disk is gone, and with it the copies of messages that had come: no follower need have them.
+    /// Excuses past deliveries after the leader's disk has changed: the delivered copies were on that disk, and no
+    /// follower is required to have them.
     pub(super) fn on_leader_disk_change(&mut self) {
         self.sent
             .values_mut()
@@ -60,7 +64,7 @@ impl DelayedMessages {
 }
 
 impl World {
-    /// A broker reads a delay level.
+    /// Executes a broker's read of a delay level's queue and passes it the result.
     pub(super) fn read_delayed(
         &mut self,
         member: usize,
@@ -82,7 +86,8 @@ impl World {
         self.deliver_input(member, incarnation, Input::Event(Event::DelayedRead { level, from, entries: units }))
     }
 
-    /// A member has numbered messages in this part of its log: delayed ones that are under their real topic come now.
+    /// Scans a log range that the member has just appended. A delayed message that appears there under its real topic
+    /// has been delivered.
     pub(super) fn scan_for_deliveries(
         &mut self,
         member: usize,
@@ -94,7 +99,7 @@ impl World {
             let length = usize::try_from(to - at).unwrap();
             let part = view.log_bytes(at, length, ReadMode::Blocking).ok().flatten().unwrap_or_default();
             let mut rest = &part[..];
-            // What ends a file is no record.
+            // Parsing stops at the end-of-file marker, which is not a record.
             while let Ok(record) = RecordView::parse(rest, BodyCrc::Trust) {
                 if record.topic == TOPIC && self.delayed_messages.sent.contains_key(record.body) {
                     due.push((record.body.to_vec(), record.physical_offset.0));
@@ -107,7 +112,8 @@ impl World {
             .try_for_each(|(body, physical_offset)| self.on_delayed_delivery(member, &body, Some(physical_offset)))
     }
 
-    /// A delayed message comes; where it is in the log, unless another master has it.
+    /// Checks and records the delivery of a delayed message. `physical_offset` is `None` if it escaped to another
+    /// master.
     fn on_delayed_delivery(&mut self, member: usize, body: &[u8], physical_offset: Option<i64>) -> Result<(), String> {
         let Some(delayed) = self.delayed_messages.sent.get(body) else { return Ok(()) };
         let clock_offset = self.delayed_messages.max_clock_offset(self.members[member].node, delayed.sent_at);
@@ -123,7 +129,8 @@ impl World {
         Ok(())
     }
 
-    /// An acting slave has another master store a message: mostly that works, and mostly the slave hears of it.
+    /// Simulates an acting master that escapes a message to another master. Usually the message is stored, and usually
+    /// the response arrives.
     pub(super) fn escape(
         &mut self,
         member: usize,
@@ -142,7 +149,8 @@ impl World {
         Ok(())
     }
 
-    /// Where the oldest message is that waits for its time, or whose copy is not safe below `held`.
+    /// Returns the physical offset of the oldest delayed message that is undelivered, or whose delivered copy is not
+    /// yet below `flushed`.
     pub(super) fn oldest_pending_delayed(&self, flushed: i64) -> Option<i64> {
         let is_safe = |position: &Option<i64>| position.is_none_or(|physical_offset| physical_offset < flushed);
         let is_pending = |body: &Vec<u8>| {
@@ -156,7 +164,7 @@ impl World {
             .min()
     }
 
-    /// In the end all have come that the leader had to keep.
+    /// Checks, at the end of a run, that every delayed message that the leader had to keep was delivered.
     pub(super) fn check_delayed(&self) -> Result<(), String> {
         let Some(leader) = &self.members[LEADER].running else { return Ok(()) };
         let (view, log_start) = (leader.machine.store.view(), self.log_start(LEADER));
@@ -181,7 +189,7 @@ impl World {
     }
 }
 
-/// The number at the beginning of a body.
+/// Returns the message number at the start of a body.
 fn body_id(body: &[u8]) -> String {
     body.iter().take_while(|byte| **byte != b':').map(|byte| char::from(*byte)).collect()
 }

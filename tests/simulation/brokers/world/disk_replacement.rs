@@ -1,6 +1,8 @@
-//! New disks for all members, one after the other, each when all are ready: what `/readyz` says decides.
+//! Rolling disk replacement. The members get empty disks one after another, each time only when all of them are ready
+//! by the rules of `/readyz`.
 //!
-//! The leader is the last. It is told to give way, copies a follower, and then has every message that was acknowledged.
+//! The leader comes last. It is marked for a resync, replicates from a follower, and must then have every acknowledged
+//! message.
 
 use mqcontainer::broker::{CatchUpStatus, UpstreamStatus};
 use mqcontainer::protocol::codes::request;
@@ -9,21 +11,21 @@ use super::group::RequestKind;
 use super::*;
 use crate::brokers::invariants::ready;
 
-/// A follower asks its leader so often.
+/// Interval at which a follower polls its leader.
 const POLL_INTERVAL_MILLIS: i64 = 1_000;
-/// What the leader has said of its log may be so old.
+/// Maximum age of a follower's information about the end of the leader's log.
 const MAX_STATUS_AGE_MILLIS: i64 = 4_000;
-/// Disks are replaced so often in a run.
+/// Maximum number of disk replacements in a run.
 const REPLACED_MAX: usize = 6;
 
-/// An operator with new disks.
+/// The state of the simulated operator who replaces disks.
 pub(super) struct DiskReplacement {
     rng: SimRng,
     is_enabled: bool,
     replaced: usize,
-    /// Followers that have a new disk and were not ready since.
+    /// For each member, whether it has a new disk and has not been ready since.
     has_new_disk: Vec<bool>,
-    /// What the leader had when its disk was replaced, until it leads again.
+    /// The messages that were acknowledged when the leader's disk was replaced, kept until it leads again.
     leader_messages: Vec<AcknowledgedMessage>,
 }
 
@@ -42,7 +44,8 @@ impl DiskReplacement {
 }
 
 impl World {
-    /// Followers ask how long their leader's log is, and for the positions of its delay levels when they may act for it.
+    /// Makes each follower query the end of its leader's log and, if it may become acting master, the leader's delay
+    /// offsets.
     pub(super) fn poll_leader(&mut self) {
         self.schedule(POLL_INTERVAL_MILLIS, SimEvent::PollLeader);
         for member in 1..self.members.len() {
@@ -62,7 +65,7 @@ impl World {
         }
     }
 
-    /// What `/readyz` would say of a member.
+    /// Returns whether `/readyz` would report the member as ready.
     fn is_ready(&self, member: usize) -> bool {
         let Some(running) = &self.members[member].running else { return false };
         let is_online = running.machine.core.ha.presence() == Presence::Online;
@@ -70,14 +73,15 @@ impl World {
             || self.bug == Some(Bug::ReadyAtOnce)
     }
 
-    /// A follower with a new disk is ready for the first time: then it has all that its leader had when that was asked last.
+    /// Checks a follower with a new disk when it first becomes ready. It must have everything that its leader had at
+    /// the last poll.
     pub(super) fn check_readiness(&mut self, member: usize) -> Result<(), String> {
         if !self.disk_replacement.has_new_disk[member] || !self.is_ready(member) {
             return Ok(());
         }
         let replication_status = self.members[member].running.as_ref().and_then(|running| running.replication_status);
         let reported_end = match replication_status {
-            // Nobody replaces the next disk while the leader is away.
+            // An operator would not replace the next disk while the leader is unreachable.
             Some(CatchUpStatus { upstream: UpstreamStatus::Unreachable, .. }) => return Ok(()),
             Some(CatchUpStatus { upstream: UpstreamStatus::EndsAt(end), .. }) => end.0,
             _ => i64::MAX,
@@ -96,7 +100,7 @@ impl World {
         ready::check(member, &missing.collect::<Vec<_>>())
     }
 
-    /// A leader with a new disk leads: all that it had came back from its followers.
+    /// Checks that a leader with a new disk has recovered all its messages from its followers by the time it leads.
     pub(super) fn check_leader_restored(&mut self) -> Result<(), String> {
         let (log_start, leader_messages) =
             (self.log_start(LEADER), std::mem::take(&mut self.disk_replacement.leader_messages));
@@ -117,9 +121,9 @@ impl World {
         ready::check(LEADER, &lost.collect::<Vec<_>>())
     }
 
-    /// The leader gets a new disk, when nobody sends any more.
+    /// Replaces the leader's disk. This only happens after the producers have stopped.
     fn replace_leader_disk(&mut self) {
-        self.trace(|| "the leader gets a new disk, and is to copy a follower".to_owned());
+        self.trace(|| "the leader gets a new disk and must resync from a follower".to_owned());
         self.disk_replacement.leader_messages = self.load.acknowledged.clone();
         self.kill_broker(LEADER);
         let store = &self.members[LEADER].config.store;
@@ -128,7 +132,7 @@ impl World {
         self.restart_leader_with_different_log();
     }
 
-    /// An operator replaces the disk of the next member, if everybody is ready.
+    /// Possibly replaces the disk of the next member, if all members are ready.
     pub(super) fn replace_disk(&mut self) {
         let DiskReplacement { rng, is_enabled, replaced, .. } = &mut self.disk_replacement;
         if !*is_enabled || *replaced >= REPLACED_MAX || !rng.percent(70) {
@@ -141,7 +145,7 @@ impl World {
             return;
         }
         let member = (1 + self.disk_replacement.replaced) % self.members.len();
-        // Who gives way waits for something to copy.
+        // A broker marked for a resync waits until there is data to replicate, so the log must not be empty.
         let has_log =
             self.members[LEADER].running.as_ref().is_some_and(|running| running.machine.store.written().0 > 0);
         if member == LEADER && (self.divergence.operator_checks < 3 || !has_log) {

@@ -1,25 +1,27 @@
-//! What followers give up of their logs, and the operator who says which copy counts when they do not know.
+//! Log divergence: checks the data that followers discard, and simulates the operator who chooses which replica to keep
+//! when the brokers cannot decide.
 
 use super::foreign_store::relocate;
 use super::*;
 use crate::brokers::load::AcknowledgedMessage;
 use crate::disk::FileSnapshot;
 
-/// So often an operator looks whether a follower stands apart from its leader.
+/// Interval at which the operator checks whether a follower has diverged from its leader.
 const CHECK_INTERVAL_MILLIS: i64 = 2_000;
 
-/// What is looked for until it is found again.
+/// State for tracking discarded messages and changes of the leader's disk.
 pub(super) struct Divergence {
     rng: SimRng,
-    /// What each member held when it began to give something up.
+    /// For each member, the acknowledged messages that it held when it began a truncation or resync. They must turn up
+    /// in its log or in quarantine.
     discarded: Vec<Vec<AcknowledgedMessage>>,
-    /// The leader's files at some moment.
+    /// An earlier snapshot of the leader's files.
     older_snapshot: FileSnapshot,
-    /// Its files, while it runs with a wrong path.
+    /// The leader's real files, kept while it runs with a wrong store path.
     original_files: Option<FileSnapshot>,
-    /// It has another log than before, and does not lead yet.
+    /// Whether the leader has restarted with a different log and does not lead yet.
     has_different_log: bool,
-    /// How often the operator has looked since everything is whole.
+    /// Number of operator checks since the healing phase began.
     pub(super) operator_checks: u32,
 }
 
@@ -36,19 +38,19 @@ impl Divergence {
         }
     }
 
-    /// Whether the leader has another disk than before, or is to have.
+    /// Returns whether the leader's disk has just changed or is about to change back.
     pub(super) fn is_leader_disk_changing(&self) -> bool {
         self.original_files.is_some() || self.has_different_log
     }
 
-    /// Whether something is still looked for.
+    /// Returns whether any discarded messages have yet to be checked by `check_quarantine`.
     pub(super) fn has_unverified_discards(&self) -> bool {
         self.discarded.iter().any(|discarded| !discarded.is_empty())
     }
 }
 
 impl World {
-    /// A follower is to cut its log back.
+    /// Makes a follower truncate its log, and remembers the acknowledged messages that this affects.
     pub(super) fn truncate_follower(
         &mut self,
         member: usize,
@@ -59,7 +61,7 @@ impl World {
         let Some(running) = self.running_broker(member, incarnation) else { return Ok(()) };
         running.truncate(to);
         self.turn(member)?;
-        // Unless its log has refused.
+        // The store may have refused the truncation.
         if self.running_broker(member, incarnation).is_some_and(|running| running.is_truncating()) {
             self.coverage.truncations += 1;
             self.durable_ends[member] = self.durable_ends[member].min(to.0);
@@ -68,7 +70,8 @@ impl World {
         Ok(())
     }
 
-    /// The acknowledged messages from `from` on that a living member holds, also those that its leader was allowed to lose.
+    /// Returns the acknowledged messages at or after `from` that a running member holds, including those that its
+    /// leader was allowed to lose.
     fn ever_acknowledged_held_by(&self, member: usize, from: i64) -> Vec<AcknowledgedMessage> {
         let Some(running) = &self.members[member].running else { return Vec::new() };
         let view = running.machine.store.view();
@@ -85,7 +88,7 @@ impl World {
             .collect()
     }
 
-    /// When a follower has given something up, all of it is in its log still, or was set aside.
+    /// Checks that, after a truncation or resync, each affected message is still in the member's log or in quarantine.
     pub(super) fn check_quarantine(&mut self, member: usize) -> Result<(), String> {
         let is_truncating = self.members[member].running.as_ref().is_none_or(RunningBroker::is_truncating);
         if is_truncating || self.divergence.discarded[member].is_empty() {
@@ -118,7 +121,8 @@ impl World {
         safe_truncation::check(member, &lost.map(|message| message.physical_offset).collect::<Vec<_>>())
     }
 
-    /// The leader's machine comes back with another disk: an empty one, an older copy, a follower's folder, or for a while one from a wrong path.
+    /// Restarts the leader with a different store: an empty disk, an older snapshot, a follower's store, or a wrong
+    /// path that is corrected later.
     pub(super) fn change_leader_disk(&mut self) {
         if self.divergence.original_files.is_some() || self.foreign_store.is_mounted_at(LEADER) {
             return;
@@ -128,10 +132,10 @@ impl World {
         self.kill_broker(LEADER);
         let (files, description) = match self.divergence.rng.below(4) {
             0 => (Vec::new(), "an empty disk"),
-            1 => (self.divergence.older_snapshot.clone(), "an older copy"),
+            1 => (self.divergence.older_snapshot.clone(), "an older snapshot"),
             2 if !self.foreign_store.is_mounted_at(1) => {
                 self.divergence.original_files = Some(disk.snapshot(&root)).filter(|_| self.divergence.rng.percent(50));
-                (self.follower_store_files(&root), "the folder of a follower")
+                (self.follower_store_files(&root), "the store of a follower")
             }
             _ => {
                 self.divergence.original_files = Some(disk.snapshot(&root));
@@ -144,25 +148,27 @@ impl World {
         self.restart_leader_with_different_log();
     }
 
-    /// The files of a follower as they would be in the leader's folder: it is of the same broker, so it is opened.
+    /// Returns a follower's files, relocated to the leader's store directory. They have the same broker name, so the
+    /// leader opens them.
     fn follower_store_files(&self, root: &Path) -> FileSnapshot {
         let Member { config, node, .. } = &self.members[1];
         relocate(self.disks[*node].snapshot(&config.store.root), &config.store.root, root)
     }
 
-    /// The leader starts with a log that need not have anything of the one before.
+    /// Restarts the leader with a log that may have nothing in common with its previous one.
     pub(super) fn restart_leader_with_different_log(&mut self) {
         self.coverage.disks_changed += 1;
         self.divergence.has_different_log = true;
         self.load.acknowledged.clear();
         self.delayed_messages.on_leader_disk_change();
         self.required_end = 0;
-        // Nobody changes a disk within a second; epochs are numbered by them.
+        // Epoch numbers are derived from the time in seconds, and a real disk change takes longer than a second.
         let pause = 1_000 + i64::try_from(self.divergence.rng.below(1_500)).unwrap();
         self.restart_after(LEADER, pause);
     }
 
-    /// A leader leads: after a change of its disk only what it has counts as acknowledged there.
+    /// Called when the leader starts to lead. After a change of its disk, only the messages that it now holds count as
+    /// acknowledged.
     pub(super) fn rebase_acknowledged(&mut self) -> Result<(), String> {
         if !std::mem::take(&mut self.divergence.has_different_log) {
             return Ok(());
@@ -172,7 +178,8 @@ impl World {
         self.check_leader_restored()
     }
 
-    /// An operator looks at the group: mends a wrong path, and says which copy counts when a follower stands apart.
+    /// Runs one round of the simulated operator, who corrects wrong store paths, replaces disks, and chooses which
+    /// replica to keep when a follower has diverged.
     pub(super) fn run_operator(&mut self) -> Result<(), String> {
         self.schedule(CHECK_INTERVAL_MILLIS, SimEvent::RunOperator);
         let disk = self.disks[self.members[LEADER].node].clone();
@@ -192,7 +199,7 @@ impl World {
         }
         if let Some(original_files) = self.divergence.original_files.take() {
             self.divergence.discarded[LEADER].clear();
-            self.trace(|| "the leader's path is mended".to_owned());
+            self.trace(|| "the leader's store path is corrected".to_owned());
             self.kill_broker(LEADER);
             disk.mount(&root, original_files);
             self.restart_leader_with_different_log();
@@ -207,15 +214,15 @@ impl World {
             return Ok(());
         };
         if self.divergence.has_different_log {
-            // Who has told the leader to give way does not tell the one it is to copy the same.
+            // While the leader resyncs, the operator must not also resync the follower that it replicates from.
             return Ok(());
         }
         if self.is_healing && self.divergence.operator_checks < 3 {
-            // What was cut off has to look at its leader again.
+            // Give a follower that was partitioned time to compare its log with the leader's again.
             return Ok(());
         }
         self.coverage.divergences += 1;
-        // In the end one of them has to give way for good.
+        // After a few rounds the operator always resyncs the follower, so that the run converges.
         let resyncs_leader = self.divergence.operator_checks < 6 && self.divergence.rng.percent(50);
         match resyncs_leader && self.members[LEADER].running.is_some() {
             true => {
@@ -231,7 +238,7 @@ impl World {
         Ok(())
     }
 
-    /// A follower that needs what its leader has deleted is told to begin anew, as its log advises.
+    /// Resyncs a follower that needs data which its leader has already deleted, as the follower's log line advises.
     fn resync_outrun_follower(&mut self) {
         let range = |member: usize| {
             self.members[member].running.as_ref().map(|running| running.machine.store.view().log_range())
@@ -245,14 +252,15 @@ impl World {
         }
     }
 
-    /// Power is lost: what a member held may be gone before it could set anything aside.
+    /// Forgets a member's discarded messages after a power failure, which may have lost them before they could be
+    /// quarantined.
     pub(super) fn forget_discarded(&mut self, member: usize) {
         self.divergence.discarded[member].clear();
     }
 
-    /// Another copy counts than this member's. When its disk fails just now, the operator comes again.
+    /// Stops the member and marks it for a resync. If writing the marker fails, the operator retries in a later round.
     fn request_resync(&mut self, member: usize) {
-        self.trace(|| format!("{member} is to give way"));
+        self.trace(|| format!("{member} is marked for a resync"));
         self.divergence.discarded[member] = self.ever_acknowledged_held_by(member, 0);
         self.kill_broker(member);
         let marker = self.members[member].config.store.resync_marker();
@@ -260,7 +268,8 @@ impl World {
     }
 }
 
-/// With its length before it, as one body may be part of another.
+/// Returns whether `record` has this body. The length prefix is matched too, because one body may be a substring of
+/// another.
 pub(super) fn contains_body(record: &[u8], body: &[u8]) -> bool {
     let on_frame = [&u32::try_from(body.len()).unwrap().to_be_bytes(), body].concat();
     record.windows(on_frame.len()).any(|window| window == on_frame)

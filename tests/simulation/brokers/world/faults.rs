@@ -1,12 +1,12 @@
-//! Load, and what goes wrong.
+//! Load generation, fault injection, and the crashes and restarts of brokers.
 
 use super::*;
 use crate::brokers::invariants::store_ownership;
 use crate::brokers::load::Message;
 
-/// A job that ends with its machine has made fewer changes to the disk.
+/// Upper bound on the disk changes that a job makes before a crash interrupts it.
 const JOB_DISK_CHANGES_MAX: u64 = 12;
-/// As many changes as a start makes, or more.
+/// Upper bound on the disk changes that a broker makes during startup.
 const STARTUP_DISK_CHANGES_MAX: u64 = 30;
 
 impl World {
@@ -18,7 +18,7 @@ impl World {
         self.schedule(pause, SimEvent::Produce);
         let now = self.clocks(LEADER);
         let Some(running) = &mut self.members[LEADER].running else { return Ok(()) };
-        // As the actor takes all that has come since its last turn.
+        // Send in batches, because the actor handles all requests received since its last turn together.
         let max_batch = if self.producer_rng.percent(5) { 40 } else { 3 };
         for _ in 0..=self.producer_rng.below(max_batch) {
             let Message { command, body, level } = self.load.next_message(now.wall.0, &mut self.producer_rng);
@@ -42,7 +42,7 @@ impl World {
         match self.fault_rng.below(11) {
             0..=2 => self.crash_node(node),
             3 => {
-                // One broker dies, its neighbours go on.
+                // One broker crashes while the others on its host continue.
                 self.kill_broker(member);
                 let pause = i64::try_from(self.fault_rng.below(2_000)).unwrap();
                 self.schedule(pause, SimEvent::Start { member });
@@ -73,7 +73,7 @@ impl World {
         Ok(())
     }
 
-    /// Now and then a wall clock is set, up to an hour ahead or behind.
+    /// Occasionally sets a host's wall clock up to an hour ahead or behind.
     fn step_wall_clock(&mut self, node: usize) {
         if self.clock_rng.percent(10) {
             self.clock_offsets[node] = i64::try_from(self.clock_rng.below(7_200_000)).unwrap() - 3_600_000;
@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    /// The jobs of a member end with its machine or process, in the midst of their work.
+    /// Runs some of a member's pending jobs partway, as if the crash had interrupted them, and drops the rest.
     fn interrupt_jobs(&mut self, member: usize) {
         let Member { running: Some(RunningBroker { incarnation, .. }), node, .. } = &self.members[member] else {
             return;
@@ -125,11 +125,11 @@ impl World {
                 self.required_end = 0;
             }
         }
-        self.trace(|| format!("machine {node} dies, with its page cache: {is_power_loss}"));
+        self.trace(|| format!("host {node} crashes, page cache lost: {is_power_loss}"));
         self.disks[node].crash(if is_power_loss { Crash::Power } else { Crash::Process });
     }
 
-    /// A broker is gone from one moment to the next.
+    /// Stops a broker abruptly, without a graceful shutdown.
     pub(super) fn kill_broker(&mut self, member: usize) {
         if self.members[member].running.take().is_none() {
             return;
@@ -145,13 +145,13 @@ impl World {
         }
     }
 
-    /// Somebody works at its disk for so long.
+    /// Keeps the member down for `pause` ms, while the operator works on its disk, and then starts it.
     pub(super) fn restart_after(&mut self, member: usize, pause: i64) {
         self.down_until[member] = self.now + pause;
         self.schedule(pause, SimEvent::Start { member });
     }
 
-    /// Its machine or its process ends again while a member opens what it has.
+    /// Occasionally crashes the host or process while the member is opening its store. Returns whether it did.
     fn maybe_crash_during_startup(&mut self, member: usize) -> bool {
         let is_excluded = self.bug.is_some() || self.foreign_store.is_mounted_at(member);
         if self.is_healing || is_excluded || !self.interruption_rng.percent(10) {
@@ -160,7 +160,7 @@ impl World {
         let node = self.members[member].node;
         let (now, seed, changes) =
             (self.clocks(member), self.interruption_rng.next(), self.interruption_rng.below(STARTUP_DISK_CHANGES_MAX));
-        self.trace(|| format!("{member} starts, and ends after {changes} changes to its disk"));
+        self.trace(|| format!("{member} starts and crashes after {changes} disk changes"));
         let disk = self.disks[node].clone();
         disk.crash_after_changes(changes, |disk| drop(self.members[member].start(disk, now, seed, None)));
         self.members[member].running = None;
@@ -187,12 +187,12 @@ impl World {
         }
         self.delete_owner_marker(member, &disk);
         let (now, seed) = match self.bug {
-            // Numbers come from the clock and from chance, so both repeat themselves.
+            // Epoch numbers derive from the clock and the random seed, so the bug repeats both.
             Some(Bug::ReuseEpoch) if member == LEADER => (Now { wall: Millis(START_MILLIS), ..self.clocks(member) }, 7),
             _ => (self.clocks(member), self.io_rng.next()),
         };
         if let Err(error) = self.members[member].start(&disk, now, seed, self.bug) {
-            // A disk that fails while the store opens: again, as the supervisor would.
+            // The disk may fail while the store opens. Retry, as a supervisor would.
             self.trace(|| format!("{member} does not start: {error}"));
             if !has_foreign_store {
                 self.schedule(500, SimEvent::Start { member });

@@ -1,11 +1,12 @@
-//! A wrong folder: an operator puts the store of another broker in the place of a member's, and puts it right later.
+//! Foreign store fault: an operator puts another broker's store in a member's store directory, and corrects the mistake
+//! later.
 
 use super::*;
 use crate::brokers::invariants::store_ownership;
 use crate::brokers::member::config_for_group;
 use crate::disk::FileSnapshot;
 
-/// What lies where it does not belong.
+/// The store swap currently in effect, if any.
 pub(super) struct ForeignStore {
     swap: Option<StoreSwap>,
 }
@@ -14,7 +15,7 @@ struct StoreSwap {
     member: usize,
     /// The member's own store.
     own_files: FileSnapshot,
-    /// What is there instead.
+    /// The other broker's store, which has replaced it.
     foreign_files: FileSnapshot,
 }
 
@@ -23,14 +24,14 @@ impl ForeignStore {
         ForeignStore { swap: None }
     }
 
-    /// Whether a member has the folder of another broker.
+    /// Returns whether the member currently has another broker's store.
     pub(super) fn is_mounted_at(&self, member: usize) -> bool {
         self.swap.as_ref().is_some_and(|swap| swap.member == member)
     }
 }
 
 impl World {
-    /// The broker comes back, and finds the store of broker `b`.
+    /// Restarts the member with the store of broker `b` in its store directory.
     pub(super) fn mount_foreign_store(&mut self, member: usize) {
         if self.foreign_store.swap.is_some() || member == LEADER && self.divergence.is_leader_disk_changing() {
             return;
@@ -46,7 +47,8 @@ impl World {
         self.schedule(100, SimEvent::Start { member });
     }
 
-    /// An operator looks at a broker that does not start.
+    /// Checks that the member neither opened nor modified the foreign store, then restores its own store and restarts
+    /// it.
     pub(super) fn restore_own_store(&mut self) -> Result<(), String> {
         let Some(StoreSwap { member, own_files, foreign_files }) = self.foreign_store.swap.take() else {
             return Ok(());
@@ -54,14 +56,14 @@ impl World {
         let (disk, root) =
             (self.disks[self.members[member].node].clone(), self.members[member].config.store.root.clone());
         store_ownership::check(member, self.members[member].running.is_some(), disk.snapshot(&root) == foreign_files)?;
-        self.trace(|| format!("{member} has its own folder again"));
+        self.trace(|| format!("{member} has its own store again"));
         self.coverage.foreign_stores += 1;
         disk.mount(&root, own_files);
         self.schedule(100, SimEvent::Start { member });
         Ok(())
     }
 
-    /// The mark in the folder is lost, so that anybody may open it.
+    /// Injects `Bug::OpenForeignStore` by deleting the store's owner marker, so that any broker can open it.
     pub(super) fn delete_owner_marker(&self, member: usize, disk: &SimDisk) {
         let owner = self.members[member].config.store.root.join("owner");
         if self.bug == Some(Bug::OpenForeignStore) && self.foreign_store.is_mounted_at(member) {
@@ -70,7 +72,7 @@ impl World {
     }
 }
 
-/// The store of broker `b`, with some messages, as it would be in the folder of a member.
+/// Creates a store of broker `b` with some messages and returns its files, relocated to `root`.
 fn foreign_store_files(root: &Path) -> FileSnapshot {
     let disk = SimDisk::new(0);
     let config = config_for_group("b", 0, "brokerRole = \"ASYNC_MASTER\"");
@@ -86,7 +88,7 @@ fn foreign_store_files(root: &Path) -> FileSnapshot {
     relocate(disk.snapshot(&foreign_broker.config.store.root), &foreign_broker.config.store.root, root)
 }
 
-/// The files of a folder as they are in another one.
+/// Moves the paths of a snapshot from the directory `from` to the directory `to`.
 pub(super) fn relocate(files: FileSnapshot, from: &Path, to: &Path) -> FileSnapshot {
     files.into_iter().map(|(path, content)| (to.join(path.strip_prefix(from).unwrap()), content)).collect()
 }

@@ -1,4 +1,5 @@
-//! What a group needs to join: a NameServer that says who is there, questions between members, and a look at who begins to lead.
+//! Group support for the pre-online phase: a simulated NameServer that lists the members, requests between members, and
+//! the checks on a new leader.
 
 use mqcontainer::broker::engine::action::AfterCall;
 use mqcontainer::broker::{Fetched, Members, UpstreamStatus};
@@ -10,28 +11,28 @@ use mqcontainer::protocol::json;
 use super::*;
 use crate::brokers::turn_effects::Call;
 
-/// So often the NameServer is asked who is there.
+/// Interval at which the brokers fetch the member list from the NameServer.
 const LISTING_INTERVAL_MILLIS: i64 = 1_000;
 
-/// The NameServer's list, and the requests under way between members.
+/// The NameServer's member list, and the requests in flight between members.
 pub(super) struct Group {
     rng: SimRng,
-    /// A member that is silent for so long is dropped.
+    /// Milliseconds without a heartbeat after which the NameServer drops a member.
     expiry: i64,
-    /// Until when each member is listed.
+    /// The time at which each member's registration expires.
     listed_until: Vec<i64>,
-    /// Who waits for an answer: a life of a member, and what it asked for.
+    /// Pending calls by id, each with the calling member, its incarnation and the kind of request.
     calls: BTreeMap<u64, (usize, u64, RequestKind)>,
     next_call: u64,
 }
 
-/// What a member wants to know of another one.
+/// The kind of a request from one member to another.
 pub(super) enum RequestKind {
-    /// What its core has asked for.
+    /// A request issued by the broker's `Core`.
     ByCore(AfterCall),
-    /// How long the leader's log is.
+    /// A query for the end of the leader's log.
     LogEnd,
-    /// How far the leader's delay levels are.
+    /// A query for the leader's delay offsets.
     DelayOffsets,
 }
 
@@ -43,7 +44,8 @@ impl Group {
 }
 
 impl World {
-    /// A broker has started: without joining a slave knows its leader.
+    /// Sets the leader of a slave that has just started. Without the pre-online phase, a slave knows its leader from
+    /// the start.
     pub(super) fn set_initial_upstream(&mut self, member: usize) {
         if let Some(running) =
             self.members[member].running.as_mut().filter(|_| !self.uses_pre_online && member != LEADER)
@@ -52,18 +54,20 @@ impl World {
         }
     }
 
-    /// The NameServer may see the connection of a broker that dies end, or drop it when it has been silent for long.
+    /// Possibly unregisters a crashed broker at once, as if the NameServer saw its connection close. Otherwise the
+    /// registration expires later.
     pub(super) fn maybe_unregister(&mut self, member: usize) {
         if self.group.rng.percent(50) {
             self.group.listed_until[member] = 0;
         }
     }
 
-    /// Brokers that take part stay listed; those for which the list has changed hear of it, mostly.
+    /// Renews the registrations of online brokers, and usually sends the member list to each broker whose list is out
+    /// of date.
     pub(super) fn publish_members(&mut self) -> Result<(), String> {
         self.schedule(LISTING_INTERVAL_MILLIS, SimEvent::PublishMembers);
         for (member, until) in self.members.iter().zip(&mut self.group.listed_until) {
-            // What cuts a machine off from another one may cut it off from the NameServer.
+            // A partition between hosts may also cut the host off from the NameServer.
             let reaches_name_server = !self.network.has_outbound_partition(member.node) || self.group.rng.percent(20);
             if reaches_name_server
                 && member
@@ -88,12 +92,12 @@ impl World {
         Ok(())
     }
 
-    /// A member asks another one; no answer comes when a way is cut, or when a whole machine is gone.
+    /// Sends a request to another member. It times out if the network is partitioned or the target's host is down.
     pub(super) fn call(&mut self, from: usize, incarnation: u64, call: Call) {
         let Call { to, command, timeout_millis, then } = call;
         let code = command.code;
         let to = to.or_else(|| self.members[from].running.as_ref()?.upstream);
-        self.trace(|| format!("{from} asks {to:?}: {code}"));
+        self.trace(|| format!("{from} sends {to:?} request {code}"));
         let timeout = i64::try_from(timeout_millis).unwrap();
         let id = self.register_call((from, incarnation), timeout, RequestKind::ByCore(then));
         let Some(to) = to else {
@@ -105,7 +109,7 @@ impl World {
         self.deliver_request(id, (from, to), command);
     }
 
-    /// The tasks beside the core ask something.
+    /// Sends a request on behalf of a broker's background tasks rather than its `Core`.
     pub(super) fn send_query(
         &mut self,
         (from, incarnation): (usize, u64),
@@ -130,7 +134,7 @@ impl World {
         }
     }
 
-    /// How long a request or an answer takes; `None` while the way is cut.
+    /// Returns the latency of a request or response, or `None` if the network is partitioned in that direction.
     fn network_delay(&mut self, from: usize, to: usize) -> Option<i64> {
         let (from, to) = (self.members[from].node, self.members[to].node);
         let max_delay = if self.group.rng.percent(5) { 2_000 } else { 5 };
@@ -157,7 +161,7 @@ impl World {
         }
     }
 
-    /// An answer, or the end of its time; whichever is first.
+    /// Handles the response to a call or its timeout, whichever comes first.
     pub(super) fn on_call_result(&mut self, call: u64, response: Result<Command, String>) -> Result<(), String> {
         let Some((member, incarnation, kind)) = self.group.calls.remove(&call) else { return Ok(()) };
         let event = match (kind, response) {
@@ -175,7 +179,8 @@ impl World {
         self.deliver_input(member, incarnation, Input::Event(event))
     }
 
-    /// Whether a member's log is a copy of its leader's: only then the task that follows tables asks for them.
+    /// Returns whether the member's log is a replica of its leader's log. The metadata sync task only fetches metadata
+    /// in that case.
     pub(super) fn is_replicating(&self, member: usize) -> bool {
         self.members[member]
             .running
@@ -183,7 +188,8 @@ impl World {
             .is_some_and(|running| running.machine.log_state().leader_contacts.is_some())
     }
 
-    /// A master that lets followers in for the first time begins an epoch; what it has not was allowed to be lost.
+    /// Checks a master when it first accepts followers, which begins a new epoch. Messages that it then lacks must be
+    /// ones that it was allowed to lose.
     pub(super) fn check_new_leader(&mut self, member: usize) -> Result<(), String> {
         let Some(running) = self.members[member].running.as_mut().filter(|_| member == LEADER) else { return Ok(()) };
         if running.has_led || !running.machine.log_state().accepts_followers {
@@ -193,7 +199,7 @@ impl World {
         let (end, epoch) =
             (running.machine.store.written(), running.log.epochs.newest().map_or(0, |epoch| epoch.number));
         let listed_members = running.members_at_promotion.take().unwrap_or_default();
-        self.trace(|| format!("{member} leads: {end} epoch {epoch}, {listed_members:?} were named"));
+        self.trace(|| format!("{member} leads from {end} in epoch {epoch}, listed members: {listed_members:?}"));
         if self.uses_pre_online {
             self.coverage.promotions += 1;
             let others = listed_members
@@ -207,7 +213,8 @@ impl World {
         self.load.truncate(end.0);
         self.rebase_acknowledged()?;
         if self.uses_pre_online {
-            // Fetched or not, it is here now, and stays as long as the page cache does.
+            // The master now has these messages, whether or not it fetched them from a slave. It must keep them unless
+            // it loses its page cache.
             let last = self.load.acknowledged.iter().map(|message| message.physical_offset + 1).max();
             self.required_end = self.required_end.max(last.unwrap_or_default());
         }
@@ -215,7 +222,7 @@ impl World {
         epochs::check(&self.epochs)
     }
 
-    /// Where the acknowledged messages from `from` on begin that a living member holds.
+    /// Returns the physical offsets of the acknowledged messages at or after `from` that a running member holds.
     pub(super) fn acknowledged_held_by(&self, member: usize, from: i64) -> Vec<i64> {
         let Some(running) = &self.members[member].running else { return Vec::new() };
         let view = running.machine.store.view();
@@ -227,7 +234,7 @@ impl World {
     }
 }
 
-/// What a master says of its log; one that says nothing counts as away.
+/// Extracts the end of the log from a master's HA status response. Any other response counts as an unreachable master.
 fn master_log_end(response: &Command) -> UpstreamStatus {
     let status = json::from_java::<HaRuntimeInfo>(&response.body.to_bytes()).ok().filter(|status| status.master);
     status.map_or(UpstreamStatus::Unreachable, |status| {

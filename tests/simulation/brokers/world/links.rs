@@ -1,15 +1,15 @@
-//! What the tasks of links do, on simulated connections.
+//! The replication tasks of leaders and followers, run over simulated connections.
 
 use mqcontainer::replication::epochs::Epochs;
 
 use super::*;
 use crate::brokers::member::{Handshake, HandshakeStep, ReplicatedRange};
 
-/// Frames a link carries at a time, as a socket's buffer would.
+/// Maximum number of frames that a link sends per step. It models the socket buffer.
 const FRAMES_PER_STEP: usize = 8;
 
 impl World {
-    /// Steps a member's ends of its links; when it wants to be asked again.
+    /// Steps the member's side of each of its links and returns the time of the next step.
     pub(super) fn step_links(&mut self, member: usize) -> Result<i64, String> {
         let mut wake = self.step_follower(member)?;
         let Some(running) = &self.members[member].running else { return Ok(wake) };
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// A follower ends its link.
+    /// Closes a follower's link to its leader.
     fn abandon_link(&mut self, member: usize) {
         let now = self.steady();
         let Some(running) = &mut self.members[member].running else { return };
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// The task of the link looks whether it is to follow another member; it does not while it greets.
+    /// Makes a follower's replication task react to a change of leader. The change is deferred during a handshake.
     fn check_leader_change(&mut self, member: usize) {
         let now = self.steady();
         let Some(running) = &mut self.members[member].running else { return };
@@ -106,7 +106,7 @@ impl World {
         }
     }
 
-    /// The machine of a member hears whether it follows.
+    /// Notifies the member's `Machine` when the member starts or stops following a leader.
     fn report_following(&mut self, member: usize) {
         let Some(running) = &mut self.members[member].running else { return };
         let follows = running.link.is_some() && running.follower.is_following();
@@ -121,7 +121,7 @@ impl World {
         self.schedule(0, SimEvent::LinkInput { member, incarnation, incoming });
     }
 
-    /// Connects to the leader; when to look again, if not at once.
+    /// Connects a follower to its leader. Returns the time of the next step, or `None` to continue immediately.
     fn connect(&mut self, member: usize) -> Option<i64> {
         let now = self.steady();
         let Some(leader) = self.members[member].running.as_ref().and_then(|running| running.upstream) else {
@@ -134,7 +134,7 @@ impl World {
         let running = self.members[member].running.as_mut()?;
         if !is_leader_up || is_partitioned {
             running.follower.on_disconnected(now);
-            // Connecting takes its time before it fails.
+            // Across a partition, the connection attempt only fails after a timeout.
             return is_partitioned.then_some(self.now + 3_000);
         }
         let link = self.network.connect(member, (leader, incarnation), self.now);
@@ -160,7 +160,7 @@ impl World {
         }
     }
 
-    /// A link breaks: both ends hear of it, if the ways between them are free.
+    /// Breaks a link. Each side notices once no partition separates it from the other.
     pub(super) fn break_link(&mut self, link: LinkId) {
         self.send(link, Direction::ToLeader, LinkMessage::End);
         self.send(link, Direction::ToFollower, LinkMessage::End);
@@ -253,7 +253,8 @@ impl World {
         self.turn_unless_busy(leader)
     }
 
-    /// The leader has greeted: the log is cut back if need be, then the epochs are written, then bytes may come.
+    /// Handles the leader's welcome: the follower truncates its log if necessary and persists the leader's epochs, and
+    /// then replication starts.
     pub(super) fn on_welcome(
         &mut self,
         member: usize,
@@ -268,11 +269,15 @@ impl World {
         if self.is_tracing {
             let (own, other) = (log.epochs.list(), &welcome.epochs);
             let at = self.now - START_MILLIS;
-            println!("{at:>9} {member} greeted: own {} {own:?}, leader {} {other:?}: {agreed:?}", log.end, welcome.end);
+            println!(
+                "{at:>9} {member} welcomed: own {} {own:?}, leader {} {other:?}: {agreed:?}",
+                log.end, welcome.end
+            );
         }
         let truncate_to = match agreed {
             Ok(agreed) => agreed.truncate_to,
-            // It asks again: the slave has lost what it has said it has.
+            // A pre-online master is replicating from a slave that has lost data it reported earlier. The master will
+            // query the slave again.
             Err(_) if member == LEADER => {
                 running.follower.on_disconnected(now);
                 running.link = None;
@@ -327,7 +332,7 @@ impl World {
         }
         let body = if self.bug == Some(Bug::FlipBit) && body.len() > 60 && self.network_rng.percent(1) {
             let mut flipped = body.to_vec();
-            // Within the born host, which no CRC covers.
+            // Byte 50 of a record is in the born host, which no CRC covers.
             flipped[50] ^= 1;
             flipped.into()
         } else {
@@ -347,7 +352,7 @@ impl World {
         self.turn_unless_busy(member)
     }
 
-    /// A follower's log has what came over its links.
+    /// Checks that the log ranges that a follower has just received match its leader's log.
     pub(super) fn verify_replicated_ranges(&mut self, member: usize) -> Result<(), String> {
         let Some(running) = &mut self.members[member].running else { return Ok(()) };
         for ReplicatedRange { leader, incarnation, at, end } in std::mem::take(&mut running.unverified_ranges) {
@@ -358,7 +363,7 @@ impl World {
         Ok(())
     }
 
-    /// The part of a follower's log that has just come, beside its leader's.
+    /// Compares the range `at..end` of a follower's log with the same range of its leader's log.
     pub(super) fn compare_logs(
         &self,
         leader: usize,

@@ -1,9 +1,15 @@
-//! The queue of events and what happens at each.
+//! The simulated world of a master and its slaves: the event queue and the handling of each event.
 //!
 //! ```text
-//! faults.rs  load, crashes, starts     links.rs  what the tasks of links do     group.rs  NameServer, calls between members, who leads
-//! copies.rs  what followers give up, an operator     cleaning.rs  retention     damage.rs  turned bits and deleted files
-//! delays.rs  delayed messages     folders.rs  wrong folders     replacing.rs  new disks, one after the other
+//! faults.rs            load, crashes and restarts
+//! links.rs             replication tasks
+//! group.rs             NameServer, calls between members, checks on a new leader
+//! divergence.rs        data that followers discard, and the simulated operator
+//! retention.rs         deletion of expired commit log files
+//! corruption.rs        flipped bits and deleted files
+//! delays.rs            delayed messages
+//! foreign_store.rs     starts on another broker's store
+//! disk_replacement.rs  rolling disk replacement
 //! ```
 
 mod corruption;
@@ -49,22 +55,22 @@ use crate::brokers::network::{Direction, LinkId, LinkMessage, Network};
 use crate::brokers::turn_effects::{FileKind, FileWrite, TurnEffects};
 use crate::disk::{Crash, SimDisk, SimRng};
 
-/// When every run begins.
+/// The simulated time at which every run starts.
 const START_MILLIS: i64 = 1_700_000_000_000;
-/// The leader is the first member.
+/// Index of the leader in `World::members`.
 const LEADER: usize = 0;
-/// Events of a run; an ordinary one has some ten thousand.
+/// Maximum number of events in a run. A typical run has some tens of thousands.
 const EVENTS_MAX: u64 = 500_000;
-/// Simulated milliseconds in which everything must be whole again.
+/// Length of the healing phase in simulated milliseconds. The group must have converged by its end.
 const HEAL_MILLIS: i64 = 90_000;
-/// Enough to know how long a record is.
+/// Number of bytes to read from a record in order to parse its header, which has its length.
 const HEADER_BYTES: usize = 128;
-/// Every broker looks at its clock so often, as the actor does.
+/// Maximum interval between a broker's turns, like the actor's periodic tick.
 const TICK_MILLIS: i64 = 1_000;
-/// Of a hundred things that a broker hears so many come while it is busy, and wait for its next turn.
+/// Percentage of inputs that arrive while the broker is busy and wait for its next turn.
 const BUSY_PERCENT: u64 = 20;
 
-/// Something that will happen to a life of a member; nothing when it has died by then.
+/// A scheduled event. An event addressed to an incarnation of a member is dropped if that incarnation has ended.
 enum SimEvent {
     Wake {
         member: usize,
@@ -85,43 +91,43 @@ enum SimEvent {
         direction: Direction,
         message: LinkMessage,
     },
-    /// The task of a link tells its broker something.
+    /// A replication task passes an event to its broker.
     LinkInput {
         member: usize,
         incarnation: u64,
         incoming: LinkEvent,
     },
-    /// A delay level is read from there on.
+    /// The queue of a delay level is read, starting at `from`.
     ReadDelayed {
         member: usize,
         incarnation: u64,
         level: usize,
         from: QueueOffset,
     },
-    /// A broker reads its store for itself.
+    /// A background scan of the broker's store runs.
     Scan {
         member: usize,
         incarnation: u64,
         scan: Arc<dyn Scan>,
     },
-    /// Another master has stored a message, or has not answered.
+    /// The result of escaping a message to another master arrives.
     Escaped {
         member: usize,
         incarnation: u64,
         then: AfterEscape,
         result: Result<(), String>,
     },
-    /// Followers look how far their leader is.
+    /// The followers query their leader's progress.
     PollLeader,
-    /// The NameServer says who is in the group.
+    /// The NameServer sends the group's member list to the brokers.
     PublishMembers,
-    /// A request of another member comes.
+    /// A request from another member arrives.
     CallRequest {
         call: u64,
         to: usize,
         command: Command,
     },
-    /// Its answer comes, or none.
+    /// The response to a call arrives, or the call fails.
     CallResult {
         call: u64,
         response: Result<Command, String>,
@@ -131,12 +137,12 @@ enum SimEvent {
     },
     Produce,
     Fault,
-    /// An operator looks at the group.
+    /// The simulated operator checks the group.
     RunOperator,
     Heal,
 }
 
-/// What a run saw, so that a range of seeds shows what it covered.
+/// Counts of the situations that occurred in a run. Their sums show what a range of seeds has covered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     pub acknowledged: u64,
@@ -144,29 +150,30 @@ pub struct Coverage {
     pub process_crashes: u64,
     pub partitions: u64,
     pub truncations: u64,
-    /// Wall clocks that were set.
+    /// Steps of a wall clock.
     pub clock_steps: u64,
     pub restarts: u64,
     pub links: u64,
-    /// Files of a log that were deleted because they had expired.
+    /// Retention runs that found expired commit log files.
     pub retention_runs: u64,
-    /// Masters that led after joining; those that had fetched something; followers that came before.
+    /// Masters that started to lead after the pre-online phase. The next two fields count the frames that such masters
+    /// fetched from slaves, and the followers that they rejected before leading.
     pub promotions: u64,
     pub frames_fetched_by_master: u64,
     pub followers_rejected: u64,
-    /// Followers that stood apart until an operator came.
+    /// Followers that had diverged and needed the operator.
     pub divergences: u64,
     pub disks_changed: u64,
-    /// Bits that a disk has turned.
+    /// Bits flipped on disk.
     pub flipped_bits: u64,
-    /// Messages that came at their time; those that other masters took.
+    /// Deliveries of delayed messages. `escaped` counts those that went to another master.
     pub delayed: u64,
     pub escaped: u64,
-    /// Brokers that found the folder of another one.
+    /// Brokers that were started on another broker's store.
     pub foreign_stores: u64,
     /// Followers that got a new disk.
     pub follower_disks_replaced: u64,
-    /// Leaders that got one, after all their followers.
+    /// Leaders that got a new disk, after all their followers had.
     pub leader_disks_replaced: u64,
 }
 
@@ -194,9 +201,10 @@ impl Coverage {
         self.leader_disks_replaced += other.leader_disks_replaced;
     }
 
-    /// A range of seeds that never met one of these proves little.
+    /// Asserts that each important situation occurred at least once. Otherwise the range of seeds proves little.
     pub fn assert_complete(&self) {
-        // Logs are seldom cut since a master asks its slaves first: of 300 seeds none may have it. A planted mistake shows that it happens.
+        // Truncations are not required. A master queries its slaves before it leads, so they are rare and 300 seeds may
+        // have none. An injected bug shows that they do occur.
         let faults =
             [self.power_failures, self.process_crashes, self.partitions, self.retention_runs, self.clock_steps];
         let pre_online = [
@@ -223,27 +231,27 @@ pub struct World {
     io_rng: SimRng,
     producer_rng: SimRng,
     disks: Vec<SimDisk>,
-    /// How far the wall clock of each machine is ahead.
+    /// The offset of each host's wall clock from simulated time, in milliseconds.
     clock_offsets: Vec<i64>,
     clock_rng: SimRng,
-    /// What comes while a member is busy.
+    /// Decides which inputs arrive while a member is busy.
     turn_rng: SimRng,
-    /// How far jobs are when their machine ends.
+    /// Decides how far jobs and startups get before a crash interrupts them.
     interruption_rng: SimRng,
     members: Vec<Member>,
     network: Network,
     load: Load,
-    /// What each member had at most, as safe as its flush mode promises.
+    /// The highest log offset that each member has held with the durability that its flush mode promises.
     durable_ends: Vec<i64>,
-    /// When the disk of each member is in its place again.
+    /// The time before which each member must not start, because the operator is working on its disk.
     down_until: Vec<i64>,
     /// The end of the last message the leader must keep.
     required_end: i64,
     epochs: Vec<i32>,
     required_followers: usize,
-    /// Whether the brokers join their group before they take part.
+    /// Whether the brokers go through the pre-online phase before they serve requests.
     uses_pre_online: bool,
-    /// Whether the leader may come back with another disk.
+    /// Whether the leader may restart with a different disk.
     changes_disks: bool,
     group: group::Group,
     divergence: divergence::Divergence,
@@ -256,18 +264,18 @@ pub struct World {
     pub coverage: Coverage,
 }
 
-/// How the brokers of a run begin.
+/// How the brokers of a run start up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartupMode {
-    /// As the seed says.
+    /// The seed chooses one of the other modes.
     FromSeed,
-    /// The master leads from its first moment.
+    /// The master leads as soon as it starts.
     Immediate,
-    /// They join their group.
+    /// The brokers go through the pre-online phase first.
     PreOnline,
 }
 
-/// One seed, from the beginning to the end of phase two.
+/// Runs one seed through the fault phase and the healing phase.
 pub fn run(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> Result<Coverage, String> {
     let mut world = World::new(seed, startup_mode, bug);
     world.run_phases()?;
@@ -285,7 +293,8 @@ impl World {
         let node = |id: u64| if id == 1 && shares_host { 0 } else { usize::try_from(id).unwrap() };
         let [fault_rng, network_rng, io_rng, producer_rng] = [(); 4].map(|()| SimRng::new(rng.next()));
         let disks: Vec<SimDisk> = flushes.iter().map(|_| SimDisk::new(rng.next())).collect();
-        // Drawn last, and from a stream of its own: the runs of a group that does not join are as they were before.
+        // This value is drawn after the random streams above are seeded, so that it does not alter the runs of seeds
+        // without the pre-online phase.
         let pre_online_by_seed = rng.percent(40);
         let uses_pre_online = match startup_mode {
             StartupMode::FromSeed => pre_online_by_seed && bug.is_none_or(Bug::needs_pre_online),
@@ -376,7 +385,7 @@ impl World {
             self.now = self.now.max(at);
             self.events_handled += 1;
             if self.events_handled > EVENTS_MAX {
-                return Err(format!("{EVENTS_MAX} events and no end: something turns in a circle"));
+                return Err(format!("the run did not end within {EVENTS_MAX} events: probably a livelock"));
             }
             self.disks.iter().for_each(|disk| disk.set_now(self.now));
             self.handle_event(event)?;
@@ -401,7 +410,8 @@ impl World {
                 if !self.is_current_incarnation(member, incarnation) {
                     return Ok(());
                 }
-                // As often as not the device was synced for several brokers at once.
+                // Half of the time, simulate one device-wide sync shared by several brokers instead of the job's own
+                // fsync.
                 let is_shared_sync = job.device().is_some() && self.now % 2 == 0;
                 let is_durable = is_shared_sync && disk.volume(Path::new("")).and_then(|volume| volume.sync()).is_ok();
                 let done = if is_durable { job.complete_as_synced() } else { job.run(&disk) };
@@ -437,14 +447,14 @@ impl World {
         }
     }
 
-    /// A line of the run's story, when somebody wants to read it.
+    /// Prints a line of the run's trace if tracing is on, which it is when `SIM_SEED` is set.
     fn trace(&self, line: impl FnOnce() -> String) {
         if self.is_tracing {
             println!("{:>9} {}", self.now - START_MILLIS, line());
         }
     }
 
-    /// By the clocks of a member's machine.
+    /// Returns the current time by the clocks of the member's host.
     fn clocks(&self, member: usize) -> Now {
         let clock_offset = self.clock_offsets[self.members[member].node];
         Now { wall: Millis(self.now + clock_offset), steady: self.steady() }
@@ -458,19 +468,19 @@ impl World {
         self.members[member].running.as_ref().is_some_and(|running| running.incarnation == incarnation)
     }
 
-    /// This life of a member, unless it is over.
+    /// Returns this incarnation of the member, if it is still running.
     fn running_broker(&mut self, member: usize, incarnation: u64) -> Option<&mut RunningBroker> {
         self.members[member].running.as_mut().filter(|running| running.incarnation == incarnation)
     }
 
-    /// A member hears something: at once, or with all else that comes while it is busy.
+    /// Passes an input to a member, which handles it immediately or, if busy, in its next turn.
     fn deliver_input(&mut self, member: usize, incarnation: u64, input: Input) -> Result<(), String> {
         let Some(running) = self.running_broker(member, incarnation) else { return Ok(()) };
         running.push_input(input);
         self.turn_unless_busy(member)
     }
 
-    /// A turn of a member that has heard something, if it is not busy.
+    /// Runs a turn of the member now or, if it is randomly chosen to be busy, a few milliseconds later.
     fn turn_unless_busy(&mut self, member: usize) -> Result<(), String> {
         if self.turn_rng.percent(BUSY_PERCENT) {
             let pause = 1 + i64::try_from(self.turn_rng.below(5)).unwrap();
@@ -480,7 +490,7 @@ impl World {
         self.turn(member)
     }
 
-    /// A member takes all that has come, and what follows from it.
+    /// Runs one turn of the member and handles its effects.
     fn turn(&mut self, member: usize) -> Result<(), String> {
         let now = self.clocks(member);
         let Some(running) = &mut self.members[member].running else { return Ok(()) };
@@ -488,7 +498,7 @@ impl World {
         self.after_turn(member, effects)
     }
 
-    /// A member has a turn then, or before.
+    /// Ensures that the member has a turn at or before `at`.
     fn wake(&mut self, member: usize, at: i64) {
         let Member { running: Some(running), next_turn_at, .. } = &mut self.members[member] else { return };
         let incarnation = running.incarnation;
@@ -498,7 +508,8 @@ impl World {
         }
     }
 
-    /// What a turn leaves to the world goes its ways; then the member's links move.
+    /// Checks the invariants after a turn, applies the turn's effects, steps the member's links and schedules its next
+    /// turn.
     fn after_turn(&mut self, member: usize, effects: TurnEffects) -> Result<(), String> {
         let Member { config, running: Some(running), .. } = &mut self.members[member] else { return Ok(()) };
         if let Some(upstream) = &effects.new_upstream {
@@ -537,7 +548,7 @@ impl World {
         self.deliver_input(member, incarnation, Input::Event(event))
     }
 
-    /// Jobs and files wait for the pool, questions and answers go to others.
+    /// Schedules a turn's jobs, reads and file writes with random I/O latencies, and sends its requests and responses.
     fn apply_effects(&mut self, member: usize, incarnation: u64, effects: TurnEffects) -> Result<(), String> {
         for escaped in effects.escapes {
             self.escape(member, incarnation, escaped)?;
@@ -580,7 +591,7 @@ impl World {
     fn on_send_response(&mut self, request: u64, response: &Command) -> Result<(), String> {
         let Some(message) = self.load.on_response(self.now, request, response)? else { return Ok(()) };
         let Some(running) = &self.members[LEADER].running else { return Ok(()) };
-        // It need not be in its queue yet.
+        // Read the commit log directly, because the message may not be dispatched to its consume queue yet.
         let record = running.machine.store.view().log_bytes(
             PhysicalOffset(message.physical_offset),
             HEADER_BYTES,
@@ -627,7 +638,7 @@ impl World {
             .iter()
             .map(|member| member.running.as_ref().map(|running| running.machine.store.written().0))
             .collect();
-        let ends = ends.ok_or("a broker does not live")?;
+        let ends = ends.ok_or("a broker is not running")?;
         converged::check(ends[LEADER], &ends[1..])?;
         let pre_online = |member: &&Member| {
             member
@@ -655,13 +666,14 @@ impl World {
                 leader.machine.store.view().record_at(PhysicalOffset(message.physical_offset), ReadMode::Blocking);
             let record = record.ok().flatten().ok_or(format!("the message at {} is gone", message.physical_offset))?;
             if !record.windows(message.body.len()).any(|window| window == message.body) {
-                return Err(format!("the message at {} has another body", message.physical_offset));
+                return Err(format!("the message at {} has a different body", message.physical_offset));
             }
         }
         Ok(())
     }
 
-    /// Whoever leads next numbers on where the queues are.
+    /// Checks that every member has the correct max offsets, so that any future leader continues each queue where it
+    /// left off.
     fn check_queue_offsets(&self) -> Result<(), String> {
         let ends = |member: usize| {
             let running = self.members[member].running.as_ref();

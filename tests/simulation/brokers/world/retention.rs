@@ -1,22 +1,25 @@
-//! Retention at any moment: a broker deletes files of its log, whatever it does else.
+//! Retention at arbitrary moments: a broker deletes expired commit log files regardless of what else it is doing.
 
 use super::*;
 use crate::brokers::load::QUIET_QUEUE;
 
-/// Long enough ago for any `fileReservedTime` of these brokers.
+/// A modification time that is old enough to exceed any `fileReservedTime` of these brokers.
 const EXPIRED_MILLIS: i64 = START_MILLIS - 1_000 * 3_600_000;
 
 impl World {
-    /// The files expire that everybody has on disk; a copy that was away for longer than retention is another story.
+    /// Expires and deletes those commit log files of the member that all members have flushed. This does not cover a
+    /// replica that stays offline for longer than the retention period.
     pub(super) fn run_retention(&mut self, member: usize) -> Result<(), String> {
         if self.divergence.has_unverified_discards() {
             return Ok(());
         }
         let flushed = |member: &Member| member.running.as_ref().map(|running| running.machine.store.flushed().0);
         let Some(min_flushed) = self.members.iter().map(flushed).min().flatten() else { return Ok(()) };
-        // Who answers for a message looks at its record.
+        // Keep the newest acknowledged message and all later ones, because `on_send_response` reads the record of each
+        // message it acknowledges.
         let deletable_end = min_flushed.min(self.load.acknowledged.last().map_or(0, |message| message.physical_offset));
-        // No retention is shorter than a delay. A slave may have less room than its master.
+        // The retention period is always longer than a delay, so the leader keeps pending delayed messages. A slave may
+        // delete them, since it may have less disk space.
         let oldest_delayed = self.oldest_pending_delayed(min_flushed).filter(|_| member == LEADER);
         let deletable_end = oldest_delayed.map_or(deletable_end, |oldest_delayed| deletable_end.min(oldest_delayed));
         let Member { config, running: Some(_), node, .. } = &self.members[member] else { return Ok(()) };
@@ -30,7 +33,8 @@ impl World {
         self.turn(member)
     }
 
-    /// The files of the quiet queue are gone when all its messages are.
+    /// Injects `Bug::CountFromZero` by deleting the files that record the quiet queue's max offset, once all its
+    /// messages have expired.
     pub(super) fn delete_quiet_queue_files(&self, disk: &SimDisk) {
         let config = &self.members[LEADER].config;
         let log_start = log_files(disk, config, i64::MAX).into_iter().next();
@@ -44,13 +48,13 @@ impl World {
         }
     }
 
-    /// Where the log of a member begins.
+    /// Returns the min offset of the member's commit log, or 0 if the member is not running.
     pub(super) fn log_start(&self, member: usize) -> i64 {
         self.members[member].running.as_ref().map_or(0, |running| running.machine.store.view().log_range().0.0)
     }
 }
 
-/// Files of a log that end before `end`.
+/// Returns the commit log files that end at or before `end`.
 pub(super) fn log_files(disk: &SimDisk, config: &mqcontainer::config::Broker, end: i64) -> Vec<std::path::PathBuf> {
     let segment = i64::try_from(config.store.commit_log_file_bytes).unwrap();
     let base = |path: &Path| path.file_name().and_then(|name| name.to_str()?.parse::<i64>().ok());

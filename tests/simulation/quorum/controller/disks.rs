@@ -1,4 +1,4 @@
-//! Controllers whose disks are slow, or lost.
+//! Tests of Controllers with slow or wiped disks.
 
 use super::world::World;
 
@@ -12,7 +12,7 @@ fn leader_is_elected_and_stable_with_slow_disks() {
                 world.nodes[(old_leader + distance) % 3].write_millis = millis;
             }
             world.kill(old_leader);
-            let elapsed = world.run_until("another one leads", |world| world.leader().is_some());
+            let elapsed = world.run_until("a new leader is elected", |world| world.leader().is_some());
             assert!(elapsed < 8 * millis[0].max(millis[1]), "{millis:?}, seed {seed}: {elapsed} ms");
             let response = world.call_leader(1013, "appliedBrokerId=1 registerCheckCode=x", "");
             assert_eq!(response.remark, None, "{millis:?}, seed {seed}");
@@ -35,7 +35,7 @@ fn wiped_node_does_not_elect_a_lagging_node() {
         world.advance(30_000);
         assert_eq!(world.leader(), None, "seed {seed}");
         world.start(leader);
-        world.run_until("all have the same", World::has_converged);
+        world.run_until("all nodes converge", World::has_converged);
         assert_eq!(world.groups().len(), 1, "seed {seed}");
     }
 }
@@ -51,7 +51,7 @@ fn two_wiped_nodes_resync_from_the_survivor() {
         world.start(0);
         world.advance(pause);
         world.start(1);
-        world.run_until("all have the same", World::has_converged);
+        world.run_until("all nodes converge", World::has_converged);
         assert_eq!(world.groups()[0].in_sync, [1, 2], "{pause} ms apart");
     }
 }

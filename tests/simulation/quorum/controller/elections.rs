@@ -1,12 +1,12 @@
-//! When a master is replaced, and by whom.
+//! Tests of when the Controller replaces a master and which replica it elects.
 
 use super::world::{TIMEOUT_MILLIS, World, command, numeric_field};
 
-/// The heartbeat of a broker of ours; Java's has none of these fields.
+/// Extra heartbeat fields of an mqcontainer broker. The Java broker sends none of them.
 pub const NATIVE_HEARTBEAT: &str = "life=1 knownEpoch=1 spentEpoch=0";
 
 fn wait_until_elected(world: &mut World, id: i64) -> i64 {
-    world.run_until("that one is elected", |world| world.master() == Some(id))
+    world.run_until("the expected replica is elected", |world| world.master() == Some(id))
 }
 
 #[test]
@@ -15,7 +15,10 @@ fn refused_connection_triggers_immediate_failover_but_closed_one_does_not() {
     world.block_heartbeats(1);
     world.close_connection(1);
     let elapsed = wait_until_elected(&mut world, 2);
-    assert!((TIMEOUT_MILLIS - 250..=TIMEOUT_MILLIS).contains(&elapsed), "at its deadline, not at a scan: {elapsed}");
+    assert!(
+        (TIMEOUT_MILLIS - 250..=TIMEOUT_MILLIS).contains(&elapsed),
+        "failover must happen at the heartbeat deadline, not at a periodic scan: {elapsed}"
+    );
     world.advance(500);
     world.kill_replica(2);
     assert!(wait_until_elected(&mut world, 3) <= 30);
@@ -27,11 +30,11 @@ fn failover_works_when_leader_and_master_fail_together() {
         let mut world = World::with_group(3, seed, &[NATIVE_HEARTBEAT; 2]);
         world.kill(world.leader().unwrap());
         world.kill_replica(1);
-        assert!(wait_until_elected(&mut world, 2) < 1_000, "killed, seed {seed}");
+        assert!(wait_until_elected(&mut world, 2) < 1_000, "killed processes, seed {seed}");
         let mut world = World::with_group(3, seed, &[NATIVE_HEARTBEAT; 2]);
         world.isolate(world.leader().unwrap());
         world.block_heartbeats(1);
-        assert!(wait_until_elected(&mut world, 2) < 3_000, "a lost host, seed {seed}");
+        assert!(wait_until_elected(&mut world, 2) < 3_000, "unreachable host, seed {seed}");
     }
 }
 
@@ -74,10 +77,10 @@ fn slaves_are_ranked_by_heartbeats_sent_after_the_kill() {
         1,
         &[NATIVE_HEARTBEAT, &format!("{NATIVE_HEARTBEAT} maxOffset=20"), &format!("{NATIVE_HEARTBEAT} maxOffset=10")],
     );
-    world.run_until("the next heartbeats are near", |world| world.now % 250 == 200);
+    world.run_until("the next heartbeats are almost due", |world| world.now % 250 == 200);
     world.notifications.clear();
     world.kill_replica(1);
-    world.run_until("the slaves are asked", |world| world.notifications.len() == 2);
+    world.run_until("the Controller asks both slaves for a heartbeat", |world| world.notifications.len() == 2);
     world.replica(3).heartbeat_fields += " maxOffset=30";
     assert!(wait_until_elected(&mut world, 3) < 50);
 }
@@ -113,7 +116,7 @@ fn suspected_log_loss_makes_election_wait_for_all_replicas() {
     world.replica(2).heartbeat_fields =
         "life=2 knownEpoch=1 spentEpoch=1 inDoubt=true epoch=1 maxOffset=200".to_owned();
     world.advance(1_000);
-    assert_eq!(world.master(), None, "its log may still grow");
+    assert_eq!(world.master(), None, "the log of replica 2 may still grow");
     world.replica(2).heartbeat_fields += " knownEpoch=2";
     wait_until_elected(&mut world, 2);
 }

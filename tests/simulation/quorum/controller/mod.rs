@@ -1,4 +1,5 @@
-//! Whole Controllers in simulated time, with brokers that are no more than their requests. `tests/simulation/brokers` has them with whole brokers.
+//! Simulation of complete Controllers. Brokers are represented only by their requests; `tests/simulation/brokers` runs
+//! Controllers with complete brokers.
 
 mod disks;
 mod elections;

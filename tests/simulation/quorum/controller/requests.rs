@@ -1,4 +1,5 @@
-//! Who answers, and what becomes of the file. `tests/interop` compares the answers with those of Java's Controller.
+//! Tests of the Controller's request handling and state file. `tests/interop` compares the responses with those of the
+//! Java Controller.
 
 use mqcontainer::controller::{Machine, OpenError};
 use mqcontainer::protocol::codes::own;
@@ -70,14 +71,15 @@ fn corrupt_file_is_rejected_and_deleted_file_is_replicated_again() {
     world.kill(0);
     world.nodes[0].file = None;
     world.start(0);
-    world.run_until("it has what the others have", World::has_converged);
+    world.run_until("the wiped node catches up", World::has_converged);
     assert_eq!(world.groups()[0].in_sync, [1, 2]);
 }
 
 #[test]
 fn random_requests_get_responses_and_leave_a_valid_file() {
-    const FIELDS: &str = "brokerId appliedBrokerId registerCheckCode brokerAddr brokerAddress masterBrokerId masterEpoch designateElect epoch \
-                          heartbeatTimeoutMills life knownEpoch spentEpoch fences brokerControllerIdsToClean isCleanLivingBroker brokerName";
+    const FIELDS: &str = "brokerId appliedBrokerId registerCheckCode brokerAddr brokerAddress masterBrokerId masterEpoch \
+         designateElect epoch heartbeatTimeoutMills life knownEpoch spentEpoch fences brokerControllerIdsToClean \
+         isCleanLivingBroker brokerName";
     const VALUES: [&str; 8] = ["", "0", "-1", "2", "true", "2147483647", "9223372036854775807", "\"{é\\\u{1}"];
     const BODIES: [&str; 4] = ["", "[\"1\"]", "{\"syncStateSet\":[1,1,2],\"syncStateSetEpoch\":1}", "{"];
     const CODES: [i32; 11] = [904, 1001, 1002, 1003, 1004, 1006, 1009, 1011, 1012, 1013, own::CONTROLLER_PEER];

@@ -1,9 +1,11 @@
-//! Faults by chance. The world checks at every step that no two replicas hold a lease, and that an epoch has one master.
+//! Random fault injection for Controllers. At every step the world checks that at most one replica holds a lease and
+//! that each epoch has one master.
 
 use super::elections::NATIVE_HEARTBEAT;
 use super::world::{World, command};
 
-/// `CONTROLLER_SEEDS=2000 cargo test --test simulation quorum::controller::seeds` runs more.
+/// The default number of seeds. To run more:
+/// `CONTROLLER_SEEDS=2000 cargo test --test simulation quorum::controller::seeds`.
 const SEEDS: u64 = 16;
 
 #[test]
@@ -26,7 +28,7 @@ fn acknowledged_changes_are_never_lost() {
         }
         heal(&mut world);
         world.replicas.values_mut().for_each(|replica| replica.unreachable_controllers.clear());
-        world.run_until("all agree on a master", |world| world.has_converged() && world.master().is_some());
+        world.run_until("all nodes agree on a master", |world| world.has_converged() && world.master().is_some());
         let groups = world.groups();
         for (name, _) in
             calls.iter().filter(|(_, call)| world.responses[*call].as_ref().is_some_and(|response| response.code == 0))
@@ -38,7 +40,7 @@ fn acknowledged_changes_are_never_lost() {
     }
     assert!(
         acknowledged > 10 * seeds && epochs > 2 * seeds,
-        "too little happened: {acknowledged} answers, {epochs} epochs"
+        "too little activity: {acknowledged} acknowledged requests, {epochs} epochs"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Controllers, their disks and the network between them.
+//! Simulated world of Controllers, their disks and the network between them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,10 +16,10 @@ const STEP_MILLIS: i64 = 10;
 const HEARTBEAT_MILLIS: i64 = 250;
 pub const TIMEOUT_MILLIS: i64 = 2_000;
 
-/// The connections of Controllers are numbered from here on; those of replicas by their ids.
+/// The first connection id of Controller peers. A replica's connection id is its broker id.
 const PEER_CONNECTIONS: u64 = 100;
 
-/// Who waits for an answer.
+/// The sender of a request, to which the response is delivered.
 #[derive(Clone, Copy, Debug)]
 pub enum Caller {
     Oneway,
@@ -32,19 +32,19 @@ pub struct Node {
     pub machine: Option<Machine<Caller>>,
     pub file: Option<Vec<u8>>,
     pub disk_fails: bool,
-    /// What a write takes at least.
+    /// The minimum duration of a disk write.
     pub write_millis: i64,
-    /// With the time at which it is done.
+    /// The completion time and content of the write in progress.
     pending_write: Option<(i64, Vec<u8>)>,
     inbox: Vec<(i64, Input<Caller>)>,
 }
 
-/// A replica of the broker `b`.
+/// A replica in the broker group named `b`.
 #[derive(Default)]
 pub struct Replica {
-    /// Further fields of its heartbeats.
+    /// Extra fields that the replica sends in its heartbeats.
     pub heartbeat_fields: String,
-    /// The Controllers that do not hear it.
+    /// The Controllers that do not receive this replica's heartbeats.
     pub unreachable_controllers: Vec<usize>,
     pub is_killed: bool,
     pub leased_until: i64,
@@ -56,17 +56,17 @@ pub struct World {
     pub rng: SeededRng,
     pub nodes: Vec<Node>,
     pub replicas: BTreeMap<i64, Replica>,
-    /// From, to.
+    /// The `(from, to)` pairs of nodes between which messages are dropped.
     pub blocked_links: Vec<(usize, usize)>,
     pub loss_permille: i64,
     pub delay_max: i64,
     pub responses: Vec<Option<Command>>,
     pub notifications: Vec<(String, Command)>,
-    /// What any replica was told, by epoch.
+    /// The master that was reported to any replica, for each epoch.
     pub master_by_epoch: BTreeMap<i64, Option<i64>>,
 }
 
-/// A request about the broker `b`, with further fields as `name=value`.
+/// Builds a request about the broker group `b`. `fields` lists extra header fields as `name=value`.
 pub fn command(code: i32, fields: &str, body: &str) -> Command {
     let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
     let all = format!("clusterName=c brokerName=b {fields}");
@@ -80,7 +80,7 @@ pub fn numeric_field(command: &Command, field: &str) -> Option<i64> {
 }
 
 impl World {
-    /// So many Controllers that have a leader.
+    /// Starts `size` Controllers and runs until they have elected a leader.
     pub fn new(size: usize, seed: u64) -> World {
         let peers: Vec<String> = (0..size).map(|index| format!("n{index}-controller{index}:9878")).collect();
         let node = |index: usize| {
@@ -110,11 +110,12 @@ impl World {
             master_by_epoch: BTreeMap::new(),
         };
         (0..size).for_each(|node| world.start(node));
-        world.run_until("all have the first entry", |world| world.has_converged());
+        world.run_until("all nodes have the first entry", |world| world.has_converged());
         world
     }
 
-    /// With a replica for each of these heartbeats, all in sync, the first one master.
+    /// Starts Controllers and adds one replica for each element of `heartbeat_fields`. All replicas are in sync, and
+    /// the first is the master.
     pub fn with_group(size: usize, seed: u64, heartbeat_fields: &[&str]) -> World {
         let mut world = World::new(size, seed);
         for heartbeat_fields in heartbeat_fields {
@@ -147,7 +148,7 @@ impl World {
     }
 
     pub fn close_connection(&mut self, connection: u64) {
-        // After all that was said on it.
+        // The close must arrive after all messages that were sent on the connection.
         let at = self.now + self.delay_max;
         self.nodes.iter_mut().for_each(|node| node.inbox.push((at, Input::Closed { connection })));
     }
@@ -164,7 +165,7 @@ impl World {
         *machine = Some(Machine::open(config.clone(), file.as_deref(), Moment(self.now), self.rng.next()).unwrap());
     }
 
-    /// A write that was under way is on the disk or not.
+    /// Kills a Controller. A write in progress reaches the disk or is lost, at random.
     pub fn kill(&mut self, node: usize) {
         let Node { machine, file, pending_write, .. } = &mut self.nodes[node];
         *machine = None;
@@ -178,14 +179,14 @@ impl World {
         self.blocked_links.extend((0..self.nodes.len()).flat_map(|other| [(node, other), (other, node)]));
     }
 
-    /// That of the newest term.
+    /// Returns the leader with the highest term.
     pub fn leader(&self) -> Option<usize> {
         let status = |node: usize| Some((self.nodes[node].machine.as_ref()?.status(Moment(self.now)).raft, node));
         let leaders = (0..self.nodes.len()).filter_map(status).filter(|(raft, _)| raft.role == Role::Leader);
         leaders.max_by_key(|(raft, _)| raft.term).map(|(_, node)| node)
     }
 
-    /// There is a leader, and all have the same entry on their disks, without doubt.
+    /// Returns whether there is a leader, all nodes have the same entry on disk, and no node suspects log loss.
     pub fn has_converged(&self) -> bool {
         let entry = |node: &Node| {
             let text = String::from_utf8(node.file.clone()?).unwrap();
@@ -195,7 +196,7 @@ impl World {
             && self.nodes.iter().all(|node| entry(node).is_some() && entry(node) == entry(&self.nodes[0]))
     }
 
-    /// As the leader has them.
+    /// Returns the leader's view of the broker groups.
     pub fn groups(&self) -> Vec<GroupStatus> {
         let machine = self.leader().and_then(|leader| self.nodes[leader].machine.as_ref());
         machine.map(|machine| machine.status(Moment(self.now)).groups).unwrap_or_default()
@@ -205,7 +206,7 @@ impl World {
         self.groups().first()?.master
     }
 
-    /// Returns where its answer will be.
+    /// Sends a request to a node and returns the index of its response in `responses`.
     pub fn submit(&mut self, node: usize, command: Command) -> usize {
         let call = self.responses.len();
         self.responses.push(None);
@@ -214,7 +215,7 @@ impl World {
     }
 
     pub fn wait_for_response(&mut self, call: usize) -> Command {
-        self.run_until("an answer", |world| world.responses[call].is_some());
+        self.run_until("a response arrives", |world| world.responses[call].is_some());
         self.responses[call].clone().unwrap()
     }
 
@@ -223,11 +224,11 @@ impl World {
         self.wait_for_response(call)
     }
 
-    /// Returns how long it took.
+    /// Runs until `condition` holds and returns the elapsed simulated milliseconds.
     pub fn run_until(&mut self, description: &str, condition: impl Fn(&World) -> bool) -> i64 {
         let started = self.now;
         while !condition(self) {
-            assert!(self.now - started < 60_000, "never: {description}");
+            assert!(self.now - started < 60_000, "timed out waiting until {description}");
             self.step();
         }
         self.now - started
@@ -249,7 +250,7 @@ impl World {
         }
         let lease_holders =
             self.replicas.values().filter(|replica| !replica.is_killed && replica.leased_until > self.now);
-        assert!(lease_holders.count() <= 1, "two leases at {}", self.now);
+        assert!(lease_holders.count() <= 1, "two replicas hold a lease at {}", self.now);
     }
 
     fn send_heartbeats(&mut self) {
@@ -311,13 +312,13 @@ impl World {
                 let Node { pending_write, write_millis, .. } = &mut self.nodes[from];
                 assert!(pending_write.replace((deliver_at + *write_millis, content)).is_none());
             }
-            Output::Reconfigured { .. } => unreachable!("none has a configStorePath"),
+            Output::Reconfigured { .. } => unreachable!("no simulated Controller has a configStorePath"),
         }
     }
 }
 
 impl Node {
-    /// Only when something has come, or the machine has asked for it.
+    /// Runs one turn of the state machine, but only if an input has arrived or its deadline has passed.
     fn turn(&mut self, now: i64) -> Vec<Output<Caller>> {
         let mut inputs: Vec<_> = self.inbox.extract_if(.., |(at, _)| *at <= now).map(|(_, input)| input).collect();
         match self.pending_write.take_if(|(at, _)| *at <= now) {

@@ -1,12 +1,13 @@
-//! State-machine safety (Raft 5.4.3): at one offset all members commit the same record, for ever. And nobody cuts off what it has committed.
+//! State machine safety (Raft 5.4.3): all members commit the same record at a given offset, and it never changes. No
+//! member truncates data that it has committed.
 
 use crate::raft::log::{Log, Record};
 
-/// Everything that was ever committed by anybody.
+/// All records that any member has ever committed.
 #[derive(Debug, Default)]
 pub struct CommittedLog {
     pub records: Vec<Record>,
-    /// The term in which each was.
+    /// The term in which each record was committed.
     terms: Vec<i32>,
 }
 
@@ -20,34 +21,34 @@ impl CommittedLog {
         below.checked_sub(1).map(|index| &self.records[index]).filter(|record| record.end == end)
     }
 
-    /// The last record that was committed before that term.
+    /// Returns the last record that was committed before `term`.
     pub fn last_before_term(&self, term: i32) -> Option<&Record> {
         self.terms.partition_point(|committed| *committed < term).checked_sub(1).map(|index| &self.records[index])
     }
 
-    /// A member commits everything below `end` of its log, in that term.
+    /// Records that `member` commits its log up to `end` in `term`. Fails if that conflicts with an earlier commit.
     pub fn record_commit(&mut self, (member, term): (usize, i32), end: i64, log: &Log) -> Result<(), String> {
         let violation = |reason| Err(format!("n{member} commits up to {end}, {reason}"));
-        let Some(last) = log.record_at(end) else { return violation("where no record of its log ends") };
+        let Some(last) = log.record_at(end) else { return violation("but no record of its log ends there") };
         if end <= self.end() {
             return match self.record_ending_at(end) {
                 Some(known) if known.chain_hash == last.chain_hash => Ok(()),
-                _ => violation("and something else was committed there"),
+                _ => violation("but a different record was committed there"),
             };
         }
         let (begin, known) = (log.count_below(self.end()), self.records.len());
         if begin != known || (known > 0 && log.records[known - 1].chain_hash != self.records[known - 1].chain_hash) {
-            return violation("and something else was committed before");
+            return violation("but different records were committed before that offset");
         }
         self.records.extend_from_slice(&log.records[begin..log.count_below(end)]);
         self.terms.resize(self.records.len(), term);
         Ok(())
     }
 
-    /// A log is cut back to `to`.
+    /// Checks that truncating a log to `to` removes no committed data.
     pub fn check_truncation(member: usize, to: i64, committed: i64) -> Result<(), String> {
         match to < committed {
-            true => Err(format!("n{member} is cut back to {to}, and has committed up to {committed}")),
+            true => Err(format!("n{member} truncates its log to {to}, but has committed up to {committed}")),
             false => Ok(()),
         }
     }

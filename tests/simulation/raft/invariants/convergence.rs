@@ -1,8 +1,9 @@
-//! Liveness: once everything has healed, one leader takes writes, and all its members have its log, its members and its commit offset.
+//! Liveness: after all faults have ended, one leader accepts writes, and all members have the leader's log, membership
+//! and commit offset.
 
 use mqcontainer::raft::MembershipId;
 
-/// What a member of the group has.
+/// The state of a member that must match the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
     pub term: i32,
@@ -13,12 +14,12 @@ pub struct MemberStatus {
 }
 
 pub fn check(leader: Option<MemberStatus>, members: &[MemberStatus]) -> Result<(), String> {
-    let Some(leader) = leader else { return Err("nobody takes writes".to_owned()) };
+    let Some(leader) = leader else { return Err("no member accepts writes".to_owned()) };
     if leader.committed != leader.end {
         return Err(format!("the leader's log is not committed to its end: {leader:?}"));
     }
     match members.iter().find(|member| **member != leader) {
-        Some(member) => Err(format!("the leader has {leader:?}, a member {member:?}")),
+        Some(member) => Err(format!("the leader has {leader:?}, but a member has {member:?}")),
         None => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! Election safety: a term has one leader (Raft 5.2), in one life of it.
+//! Election safety (Raft 5.2): each term has at most one leader, and only one incarnation of that member leads it.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ impl Leaders {
     pub fn record_leader(&mut self, term: i32, member: usize, incarnation: u64) -> Result<(), String> {
         match self.0.insert(term, (member, incarnation)) {
             Some(previous) => {
-                Err(format!("term {term} is led by n{member} in life {incarnation}, and by {previous:?}"))
+                Err(format!("term {term} has two leaders: n{member} in incarnation {incarnation}, and {previous:?}"))
             }
             None => Ok(()),
         }

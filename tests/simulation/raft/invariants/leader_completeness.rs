@@ -1,5 +1,5 @@
-//! Leader completeness (Raft 5.4): what is committed is in the log of the leader of every later term. One that votes reach late, when a later
-//! leader has committed more, need not have that.
+//! Leader completeness (Raft 5.4): a committed record is in the log of the leader of every later term. A candidate
+//! whose votes arrive late need not have the records that the leader of a later term has committed meanwhile.
 
 use super::committed::CommittedLog;
 use crate::raft::log::Log;

@@ -1,10 +1,11 @@
-//! No write is taken while another member might take one, nor by a member that does not lead the newest term that a majority follows.
+//! Lease safety: a member accepts a write only if no other member could accept one, and only if it leads the newest
+//! term that a majority follows.
 
-/// Members that may take writes at this moment; `writer` takes one.
+/// Checks that `writer`, which is accepting a write, is the only member that may accept writes at this moment.
 pub fn check(writer: usize, lease_holders: &[usize]) -> Result<(), String> {
     match lease_holders {
         [only] if *only == writer => Ok(()),
-        others => Err(format!("n{writer} takes a write, and these may: {others:?}")),
+        others => Err(format!("n{writer} accepts a write, but the lease holders are {others:?}")),
     }
 }
 

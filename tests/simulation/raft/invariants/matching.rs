@@ -1,4 +1,5 @@
-//! Log matching (Raft 5.3): a record with the same end and the same term is the same in all logs, and so is everything before it.
+//! Log matching (Raft 5.3): if two logs have a record with the same end offset and term, they are identical up to and
+//! including that record.
 
 use std::collections::HashMap;
 
@@ -8,11 +9,11 @@ use crate::raft::log::Record;
 pub struct LogMatching(HashMap<(i32, i64), u64>);
 
 impl LogMatching {
-    /// A record now stands in some log.
+    /// Checks a record that was just appended to the log of `member` against those seen before.
     pub fn observe(&mut self, member: usize, record: &Record) -> Result<(), String> {
         match self.0.insert((record.term, record.end), record.chain_hash) {
             Some(chain_hash) if chain_hash != record.chain_hash => {
-                Err(format!("n{member} has another log up to {} in term {}", record.end, record.term))
+                Err(format!("n{member} has a different log up to {} in term {}", record.end, record.term))
             }
             _ => Ok(()),
         }

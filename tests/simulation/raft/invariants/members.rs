@@ -1,5 +1,8 @@
-//! Memberships: one content for each age, one step between those of a term (so that any two majorities of them overlap), and nobody is elected among
-//! members older than those that a majority has (MongoRaftReconfig's election safety and its quorum overlap).
+//! Membership safety, after the election safety and quorum overlap properties of MongoRaftReconfig:
+//!
+//! - Each membership id identifies exactly one membership.
+//! - Consecutive memberships of a term differ by at most one voter, so that their majorities overlap.
+//! - No leader is elected with a membership older than one that a majority has persisted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,29 +11,30 @@ use mqcontainer::raft::{MemberId, Membership, MembershipId};
 #[derive(Debug, Default)]
 pub struct Memberships {
     by_id: BTreeMap<MembershipId, Membership>,
-    /// The newest that its leader has left for the next: a majority had it on disk in that term.
+    /// The newest membership that its leader has replaced with the next one, which implies that a majority had
+    /// persisted it in that term.
     newest_superseded: MembershipId,
 }
 
-/// Majorities of the two overlap whenever one voter at most is added or removed (Raft thesis 4.1).
+/// Returns whether at most one voter is added or removed, so that majorities of the two sets overlap (Raft thesis 4.1).
 fn is_one_step(one: &BTreeSet<MemberId>, other: &BTreeSet<MemberId>) -> bool {
     one.symmetric_difference(other).count() <= 1
 }
 
 impl Memberships {
-    /// A member has it on disk.
+    /// Records and checks a membership that a member has persisted.
     pub fn record_saved(&mut self, membership: &Membership) -> Result<(), String> {
         let id = membership.id;
         if let Some(known) = self.by_id.get(&id) {
             return match known == membership {
                 true => Ok(()),
-                false => Err(format!("{id:?} is {known:?} and {membership:?}")),
+                false => Err(format!("{id:?} identifies both {known:?} and {membership:?}")),
             };
         }
         let previous = MembershipId { version: id.version.saturating_sub(1), ..id };
         if let Some(known) = self.by_id.get(&previous) {
             if !is_one_step(&known.voters, &membership.voters) {
-                return Err(format!("{membership:?} is more than a step from {known:?}"));
+                return Err(format!("{membership:?} differs from {known:?} by more than one voter"));
             }
             self.newest_superseded = self.newest_superseded.max(previous);
         }
@@ -38,17 +42,17 @@ impl Memberships {
         Ok(())
     }
 
-    /// A member is elected among these.
+    /// Checks the membership with which `member` was elected.
     pub fn check_elected(&self, member: usize, membership: &Membership) -> Result<(), String> {
         if membership.id < self.newest_superseded {
             return Err(format!(
-                "n{member} is elected among {membership:?}, and a majority had {:?}",
+                "n{member} is elected with {membership:?}, but a majority had {:?}",
                 self.newest_superseded
             ));
         }
         match membership.voters.iter().any(|voter| crate::raft::member::index(*voter) == member) {
             true => Ok(()),
-            false => Err(format!("n{member} is elected and does not vote in {membership:?}")),
+            false => Err(format!("n{member} is elected but is not a voter in {membership:?}")),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What must hold, one file each, every one with a history that it must catch.
+//! Invariants of the Raft simulation. Each file has one invariant and a test that it detects a violation.
 
 pub mod committed;
 pub mod convergence;

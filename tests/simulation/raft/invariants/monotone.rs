@@ -1,18 +1,19 @@
-//! Terms on disk never go back, and neither do members or what a life has committed.
+//! Monotonicity: the persisted term and membership never regress, and neither does the commit offset within one
+//! incarnation of a process.
 
 use mqcontainer::raft::HardState;
 
 pub fn check_disk(member: usize, before: &HardState, after: &HardState) -> Result<(), String> {
     let vote_changed = before.term == after.term && before.voted_for.is_some() && before.voted_for != after.voted_for;
     match after.term < before.term || after.membership.id < before.membership.id || vote_changed {
-        true => Err(format!("n{member} goes back from {before:?} to {after:?}")),
+        true => Err(format!("n{member} regresses from {before:?} to {after:?}")),
         false => Ok(()),
     }
 }
 
 pub fn check_committed(member: usize, before: i64, after: i64) -> Result<(), String> {
     match after <= before {
-        true => Err(format!("n{member} commits up to {after}, and had committed up to {before}")),
+        true => Err(format!("n{member} commits up to {after}, but had already committed up to {before}")),
         false => Ok(()),
     }
 }

@@ -1,4 +1,5 @@
-//! What a member says is on its disk (Raft figure 2, "before responding to RPCs").
+//! Persistence: a member persists its state before it sends a message that depends on it (Raft figure 2, "before
+//! responding to RPCs").
 
 use mqcontainer::raft::{HardState, MemberId, Message};
 
@@ -18,7 +19,7 @@ pub fn check(me: MemberId, to: MemberId, disk: &HardState, message: &Message) ->
     };
     match is_persisted {
         true => Ok(()),
-        false => Err(format!("{me} says {message:?} to {to}, and its disk has {disk:?}")),
+        false => Err(format!("{me} sends {message:?} to {to}, but its disk has {disk:?}")),
     }
 }
 

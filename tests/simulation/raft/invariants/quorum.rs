@@ -1,4 +1,5 @@
-//! A leader commits only what a majority of its voters holds safely, and only up to a record of its own term (Raft 5.4.2).
+//! Commit rule (Raft 5.4.2): a leader commits only data that a majority of its voters has stored durably, and only up
+//! to a record of its own term.
 
 use mqcontainer::raft::{MemberId, Membership};
 
@@ -10,7 +11,10 @@ pub fn check<'a>(
     log_of: impl Fn(MemberId) -> (&'a Log, i64),
 ) -> Result<(), String> {
     if last.term != term {
-        return Err(format!("the leader of term {term} commits up to {}, of term {}", last.end, last.term));
+        return Err(format!(
+            "the leader of term {term} commits up to {}, which ends a record of term {}",
+            last.end, last.term
+        ));
     }
     let holds = |member: &MemberId| {
         let (log, durable) = log_of(*member);
@@ -20,7 +24,7 @@ pub fn check<'a>(
     match membership.is_quorum(&holders) {
         true => Ok(()),
         false => Err(format!(
-            "up to {} is committed in term {term} and only {holders:?} of {membership:?} hold it",
+            "the log up to {} is committed in term {term}, but only {holders:?} of {membership:?} have it",
             last.end
         )),
     }

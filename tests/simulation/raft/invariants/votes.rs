@@ -1,4 +1,4 @@
-//! A member votes for one candidate in a term, all its lives together (Raft 5.2).
+//! Single vote (Raft 5.2): a member votes for at most one candidate per term, even across restarts.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub struct Votes(BTreeMap<(usize, i32), usize>);
 
 impl Votes {
-    /// Its disk is another one: what it says from now on must not need what it said before.
+    /// Forgets the votes of a member whose disk was replaced. Safety must no longer depend on its earlier votes.
     pub fn forget(&mut self, voter: usize) {
         self.0.retain(|(known, _), _| *known != voter);
     }
@@ -14,7 +14,7 @@ impl Votes {
     pub fn record_vote(&mut self, voter: usize, term: i32, candidate: usize) -> Result<(), String> {
         match self.0.insert((voter, term), candidate) {
             Some(previous) if previous != candidate => {
-                Err(format!("n{voter} votes for n{candidate} in term {term}, and has voted for n{previous}"))
+                Err(format!("n{voter} votes for n{candidate} in term {term}, but has already voted for n{previous}"))
             }
             _ => Ok(()),
         }

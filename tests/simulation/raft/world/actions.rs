@@ -1,4 +1,4 @@
-//! What the core wants done, and what must hold when it does.
+//! Execution of the Raft core's actions, with the invariant checks for each.
 
 use mqcontainer::protocol::ha::Epoch;
 use mqcontainer::raft::{Action, Event, HardState, MemberId, Message, Term};
@@ -9,7 +9,7 @@ use crate::raft::invariants::{leader_completeness, monotone, persistence, quorum
 use crate::raft::log::Log;
 use crate::raft::member::{AssignedRole, id, index};
 
-/// Bytes of a marker.
+/// The size of a term marker.
 const MARKER_BYTES: i64 = 10;
 
 impl World {
@@ -55,7 +55,7 @@ impl World {
         Ok(())
     }
 
-    /// The first record of a term.
+    /// Appends the marker that is the first record of a leader's term.
     pub(super) fn append_term_marker(&mut self, member: usize, term: i32) -> Result<(), String> {
         if !self.has_role(member, AssignedRole::Lead { term }) {
             return Ok(());
@@ -80,7 +80,7 @@ impl World {
         self.running_process(member).is_some_and(|process| process.role == role && !process.disk_failed)
     }
 
-    /// A leader writes.
+    /// Appends a record to a leader's log and starts to fsync and replicate it.
     pub(super) fn append(&mut self, member: usize, term: i32, length: i64) -> Result<(), String> {
         self.tag += 1;
         let record = self.machines[member].log.append(term, self.tag, length);
@@ -90,7 +90,7 @@ impl World {
         Ok(())
     }
 
-    /// What a leader may count of its own.
+    /// Tells the core how much of its own log counts as durable under the current flush mode.
     pub(super) fn report_durable(&mut self, member: usize) -> Result<(), String> {
         let log = &self.machines[member].log;
         let end = if self.sync_flush { log.durable } else { log.end() };
@@ -123,7 +123,7 @@ impl World {
         let fails = self.healed_at.is_none() && self.disk_rng.permille(self.save_failure_permille);
         let is_persisted = !fails || self.disk_rng.permille(500);
         let Some(process) = &mut self.machines[member].process else { return Ok(()) };
-        assert!(process.pending_save.is_none(), "one save at a time");
+        assert!(process.pending_save.is_none(), "only one save may be in progress");
         process.pending_save = Some(hard_state.clone());
         let incarnation = process.incarnation;
         let skips_save_wait = self.bug == Some(Bug::VoteBeforeSave);
@@ -163,10 +163,10 @@ impl World {
             return Ok(());
         }
         self.coverage.hit("saves failed");
-        self.handle_event(member, Event::SaveFailed { reason: "the world says so".to_owned() })
+        self.handle_event(member, Event::SaveFailed { reason: "injected fault".to_owned() })
     }
 
-    /// It is on disk.
+    /// Checks a hard state and stores it on the member's disk.
     pub(super) fn persist(&mut self, member: usize, hard_state: HardState) -> Result<(), String> {
         monotone::check_disk(member, &self.machines[member].hard_state, &hard_state)?;
         self.memberships.record_saved(&hard_state.membership)?;
@@ -234,7 +234,7 @@ impl World {
         let (role, term, membership) = (process.role, process.raft.term().0, process.raft.membership().clone());
         if let AssignedRole::Lead { term } = role {
             let log = &self.machines[member].log;
-            let last = log.record_at(end).ok_or(format!("n{member} commits {end}, where no record ends"))?;
+            let last = log.record_at(end).ok_or(format!("n{member} commits up to {end}, but no record ends there"))?;
             if log.records[log.count_below(before)..log.count_below(end)].iter().any(|record| record.term < term) {
                 self.coverage.hit("committed with a marker, older terms too");
             }

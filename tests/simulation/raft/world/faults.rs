@@ -1,4 +1,4 @@
-//! Writes, operators, faults, and their end.
+//! Random writes, operator actions and faults, and the healing that ends the faults.
 
 use mqcontainer::raft::{Event, HardState, MemberChange, SuspectedLogLoss};
 
@@ -26,7 +26,7 @@ impl World {
         self.wake(member)
     }
 
-    /// Everybody who may takes a write now and then.
+    /// Picks a random member and appends a record there if it may accept writes. Schedules the next write.
     pub(super) fn write(&mut self) -> Result<(), String> {
         let pause = self.producer_rng.between(self.write_pause / 10, self.write_pause);
         self.schedule(pause, SimEvent::Write);
@@ -52,7 +52,7 @@ impl World {
         if running.disk_failed || !may_write(&writer) || !is_opened {
             return Ok(());
         }
-        // One that is stopped takes nothing; when it runs again its lease is over, or it is the only one.
+        // A paused process accepts no writes. When it resumes, its lease has either expired or is still the only one.
         let is_running =
             |member: &usize| self.running_process(*member).is_some_and(|process| process.stopped_until <= self.now);
         let lease_holders: Vec<usize> =
@@ -67,7 +67,7 @@ impl World {
         }
     }
 
-    /// Somebody changes the members or the leader.
+    /// Requests a random membership change or leadership transfer, as an operator would.
     pub(super) fn run_operator_action(&mut self) -> Result<(), String> {
         let pause = self.fault_rng.between(self.operator_pause / 10, self.operator_pause);
         if self.healed_at.is_some() {
@@ -132,7 +132,7 @@ impl World {
         let count = self.machines.len();
         let (mut target, other) = (self.fault_rng.below(count), self.fault_rng.below(count));
         if self.fault_rng.permille(400) {
-            // Where it hurts most.
+            // Target the leader, where a fault has the most effect.
             let is_leader = |process: &Process| matches!(process.role, AssignedRole::Lead { .. });
             target = (0..count).find(|member| self.running_process(*member).is_some_and(is_leader)).unwrap_or(target);
         }
@@ -162,7 +162,7 @@ impl World {
                 if let Some(process) = &mut self.machines[target].process {
                     process.stopped_until = until;
                     self.coverage.hit("processes stopped");
-                    self.trace(|| format!("n{target} stops until {until}"));
+                    self.trace(|| format!("n{target} is paused until {until}"));
                 }
                 self.inject_false_exit(target)
             }
@@ -179,13 +179,14 @@ impl World {
         }
         process.disk_failed = true;
         self.coverage.hit("broken disks");
-        self.handle_event(member, Event::DiskFailed { reason: "the world says so".to_owned() })
+        self.handle_event(member, Event::DiskFailed { reason: "injected fault".to_owned() })
     }
 
-    /// With its power a machine loses what it had not synced; with ASYNC_FLUSH it has acknowledged some of that. A disk may be replaced by an empty one.
-    /// Both happen to a minority at a time: what a majority has lost nobody can bring back.
+    /// Simulates a power loss, in which the machine loses data that it had not fsynced. With ASYNC_FLUSH it may have
+    /// acknowledged some of that data. The disk may also be replaced by an empty one. Only a minority loses
+    /// acknowledged data at a time, because data that a majority has lost cannot be recovered.
     fn lose_power(&mut self, member: usize) -> Result<(), String> {
-        // One that never heard of the group's leader cannot tell an emptied member from a new one.
+        // A member that has never heard from a leader cannot distinguish a wiped member from a new one.
         let all_have_seen_a_leader = self.machines.iter().all(|machine| {
             machine.hard_state.membership.voters.is_empty() || machine.hard_state.membership.id.term.0 > 0
         });
@@ -218,7 +219,8 @@ impl World {
         Ok(())
     }
 
-    /// Whether a majority of every membership that somebody has would still lack nothing.
+    /// Returns whether, if `target` lost data, every membership on any member's disk would still have a majority with
+    /// complete logs.
     fn may_lose_data(&self, target: usize) -> bool {
         let lacks_data =
             |member: usize| member == target || self.machines[member].hard_state.suspected_log_loss.is_some();
@@ -228,10 +230,10 @@ impl World {
         })
     }
 
-    /// A process ends, with its page cache or without.
+    /// Kills a member's process and schedules its restart. With `power_loss`, data that was not fsynced may be lost.
     fn crash(&mut self, member: usize, power_loss: bool) -> Result<(), String> {
         let Some(process) = self.machines[member].process.take() else { return Ok(()) };
-        self.trace(|| format!("n{member} dies{}", if power_loss { " with the power" } else { "" }));
+        self.trace(|| format!("n{member} crashes{}", if power_loss { " in a power loss" } else { "" }));
         if let Some(hard_state) = process.pending_save {
             self.coverage.hit("lives that ended while saving");
             if self.disk_rng.permille(500) {
@@ -261,11 +263,13 @@ impl World {
         Ok(())
     }
 
-    /// The kernel of the machine refuses new connections: the others know that the process is gone.
+    /// Tells the other members that a process has exited. In production they learn this because its machine refuses new
+    /// connections.
     fn notify_process_exit(&mut self, exited: usize, exited_incarnation: u64) {
         for member in (0..self.machines.len()).filter(|member| *member != exited) {
             let is_cut = self.network.is_cut(exited, member) || self.network.is_cut(member, exited);
-            // A refusal needs a way there and back; silence needs none.
+            // A refused connection can be seen only if the network works in both directions. The planted bug treats
+            // silence as an exit too.
             let detects_exit = !is_cut || self.bug == Some(Bug::BuryTheLiving);
             let Some(incarnation) =
                 self.running_process(member).map(|incarnation| incarnation.incarnation).filter(|_| detects_exit)
@@ -292,7 +296,8 @@ impl World {
         exited: usize,
         exited_incarnation: u64,
     ) -> Result<(), String> {
-        // In order with its messages: of a later life nothing has been heard.
+        // The notification is ordered with the member's messages, so it must not arrive after those of a later
+        // incarnation.
         let has_restarted = self.machines[exited].incarnations != exited_incarnation;
         if has_restarted {
             return Ok(());
@@ -301,9 +306,9 @@ impl World {
         self.handle_event(member, Event::ProcessEnded { member: id(exited) })
     }
 
-    /// From now on nothing fails.
+    /// Ends all faults and restarts the members that are down.
     pub(super) fn heal(&mut self) -> Result<(), String> {
-        self.trace(|| "everything heals".to_owned());
+        self.trace(|| "all faults end".to_owned());
         self.healed_at = Some(self.now);
         self.network.heal();
         for member in 0..self.machines.len() {

@@ -1,4 +1,4 @@
-//! The log's way from a leader to its followers: the product's `Epochs` say where two logs part.
+//! Log replication from a leader to its followers. The production `Epochs` type determines where two logs diverge.
 
 use mqcontainer::protocol::ha::Epoch;
 use mqcontainer::raft::{Event, Term};
@@ -11,14 +11,14 @@ use crate::raft::log::Record;
 use crate::raft::member::{AssignedRole, Link, id, index};
 use crate::raft::network::{StreamId, StreamMessage};
 
-/// Microseconds after which a follower looks at its link again.
+/// The interval at which a follower checks its link.
 const LINK_CHECK_MICROS: i64 = 30_000;
 
-/// Records of one frame.
+/// The maximum number of records in one frame.
 const FRAME_RECORDS: usize = 16;
 
 impl World {
-    /// A follower looks at its link before long.
+    /// Schedules a check of a follower's link, unless one is already scheduled.
     pub(super) fn schedule_link_check(&mut self, member: usize, after: i64) {
         let Some(running) = self.machines[member].process.as_mut().filter(|running| !running.link_check_scheduled)
         else {
@@ -29,7 +29,7 @@ impl World {
         self.schedule(after, SimEvent::CheckLink { member, incarnation });
     }
 
-    /// A follower without a link opens one.
+    /// Opens a link to the leader if the follower has none.
     pub(super) fn check_link(&mut self, member: usize) -> Result<(), String> {
         let Some(running) = &mut self.machines[member].process else { return Ok(()) };
         running.link_check_scheduled = false;
@@ -52,7 +52,7 @@ impl World {
         Ok(())
     }
 
-    /// Sends a word on a stream, or breaks it.
+    /// Sends a message on a stream. The stream breaks if its network path is cut.
     fn send_on_stream(&mut self, id: StreamId, to_leader: bool, message: StreamMessage) {
         let Some(stream) = self.network.streams.get(&id).copied() else { return };
         let follower_incarnation = self.running_process(stream.follower).map_or(0, |process| process.incarnation);
@@ -61,16 +61,17 @@ impl World {
         let Some(at) = self.network.schedule_arrival(id, to_leader, self.now) else { return };
         let from = (from.0, from.1, stream.term);
         if matches!(message, StreamMessage::Report { .. }) && self.network.is_late() {
-            // Once more from the depth of some queue, when there may be another term and the link is gone.
+            // Deliver a duplicate much later, as if it had been stuck in a queue. By then the term may have changed and
+            // the link may be closed.
             let delay = self.network.long_delay();
             self.schedule(
                 delay,
-                SimEvent::StreamDelivery { rng_stream: id, to_leader, stream_message: message.clone(), from, to },
+                SimEvent::StreamDelivery { stream: id, to_leader, stream_message: message.clone(), from, to },
             );
         }
         self.schedule(
             at - self.now,
-            SimEvent::StreamDelivery { rng_stream: id, to_leader, stream_message: message, from, to },
+            SimEvent::StreamDelivery { stream: id, to_leader, stream_message: message, from, to },
         );
     }
 
@@ -95,7 +96,7 @@ impl World {
         }
     }
 
-    /// A follower greets a leader, which turns away those of another term.
+    /// Handles a follower's handshake on the leader, which rejects non-members and followers of another term.
     fn on_hello(&mut self, member: usize, stream: StreamId, from: usize, term: i32) -> Result<(), String> {
         let is_member =
             self.running_process(member).is_some_and(|process| process.raft.membership().contains(id(from)));
@@ -112,7 +113,8 @@ impl World {
         Ok(())
     }
 
-    /// A leader whose epoch has not begun has no log to show for its term.
+    /// Returns whether the leader has begun the epoch of `term`. Until then it cannot offer followers a log for that
+    /// term.
     fn has_begun_epoch(&self, member: usize, term: i32) -> bool {
         self.machines[member].log.epochs.newest().is_some_and(|epoch| epoch.number == term)
     }
@@ -122,7 +124,7 @@ impl World {
         process.link.filter(|link| link.stream == stream && self.network.streams.contains_key(&stream))
     }
 
-    /// A follower cuts its log back to where it agrees with its leader's.
+    /// Handles the leader's handshake response: the follower truncates its log to the prefix that both have in common.
     fn on_welcome(&mut self, member: usize, stream: StreamId, epochs: &[Epoch], end: i64) -> Result<(), String> {
         let Some(link) = self.current_link(member, stream) else { return Ok(()) };
         let leader = Epochs::new(epochs.iter().copied());
@@ -140,7 +142,7 @@ impl World {
         };
         if common_end < own_end && self.bug != Some(Bug::SkipCut) {
             let committed = self.running_process(member).map_or(0, |process| process.committed);
-            self.trace(|| format!("n{member} cuts its log from {own_end} back to {common_end}"));
+            self.trace(|| format!("n{member} truncates its log from {own_end} to {common_end}"));
             CommittedLog::check_truncation(member, common_end.0, committed)?;
             self.machines[member].log.truncate(common_end.0);
             self.coverage.hit("logs cut back");
@@ -162,7 +164,7 @@ impl World {
         self.handle_event(member, Event::Matched { member: id(member), term: Term(term), end })
     }
 
-    /// Says what it has.
+    /// Sends the follower's written and durable offsets to its leader.
     fn report(&mut self, member: usize) {
         let log = &self.machines[member].log;
         let is_durable_at_once = !self.sync_flush || self.bug == Some(Bug::ReportBeforeFlush);
@@ -173,7 +175,8 @@ impl World {
         }
     }
 
-    /// A leader hears what a follower has; also from a link that is gone since, which the core has to sort out.
+    /// Handles a follower's report on the leader. The report may come from a link that has since closed, which the core
+    /// must cope with.
     fn on_report(
         &mut self,
         member: usize,
@@ -184,7 +187,7 @@ impl World {
         let Some(process) = &mut self.machines[member].process else { return Ok(()) };
         let current_term = process.raft.term().0;
         let is_learner = process.raft.membership().learners.contains(&id(from));
-        // As the product's: another link of that member says what is true now.
+        // As in production, ignore the report if the member has already reported on a newer link.
         if term == current_term && process.newest_streams.get(&from).is_some_and(|newest| *newest > stream) {
             return Ok(());
         }
@@ -222,7 +225,8 @@ impl World {
         Ok(())
     }
 
-    /// Raft's figure 8 in the making: a majority holds more than is committed, and none of it is of this term.
+    /// Counts the precondition of Raft's figure 8: a majority has uncommitted data, and none of it is from the current
+    /// term.
     fn track_old_term_coverage(&mut self, member: usize) {
         let Some(process) = self.running_process(member) else { return };
         let AssignedRole::Lead { term } = process.role else { return };
@@ -245,7 +249,7 @@ impl World {
         }
     }
 
-    /// Sends what a follower lacks.
+    /// Sends a follower the records that it lacks.
     fn replicate(&mut self, member: usize, stream: StreamId) {
         loop {
             let machine = &mut self.machines[member];
@@ -260,7 +264,7 @@ impl World {
         }
     }
 
-    /// A follower appends.
+    /// Appends the records of a frame to a follower's log.
     fn on_frame(&mut self, member: usize, stream: StreamId, from: i64, records: &[Record]) -> Result<(), String> {
         let Some(link) = self.current_link(member, stream).filter(|link| link.logs_match) else { return Ok(()) };
         let log = &mut self.machines[member].log;
@@ -286,7 +290,7 @@ impl World {
         Ok(())
     }
 
-    /// Begins to sync, unless that is under way.
+    /// Starts an fsync of the log, unless one is in progress.
     pub(super) fn start_fsync(&mut self, member: usize) {
         let delay = match self.disk_rng.permille(30) {
             true => self.disk_rng.between(0, 100_000),
@@ -332,7 +336,7 @@ impl World {
         }
     }
 
-    /// Members have changed: links to those that are none any more are dropped.
+    /// Closes the links of followers that a membership change has removed.
     pub(super) fn drop_non_member_links(&mut self, member: usize) -> Result<(), String> {
         let streams = &mut self.network.streams;
         let Some(process) = &mut self.machines[member].process else { return Ok(()) };

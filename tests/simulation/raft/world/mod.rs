@@ -1,7 +1,9 @@
-//! The queue of happenings and what comes of each.
+//! The event queue of the Raft simulation and the dispatch of its events.
 //!
 //! ```text
-//! act.rs  what the core wants done     links.rs  the log's way from leader to follower     faults.rs  writes, operators, faults, healing
+//! actions.rs  executes the actions of the Raft core
+//! links.rs    replicates the log from the leader to its followers
+//! faults.rs   generates writes, operator actions and faults, and ends the faults
 //! ```
 
 mod actions;
@@ -26,17 +28,17 @@ use crate::raft::member::{Machine, Process, id};
 use crate::raft::network::{Network, StreamId, StreamMessage};
 use crate::support::rng::SeededRng;
 
-/// Microseconds of a second.
+/// One second in microseconds.
 const SECOND: i64 = 1_000_000;
-/// Microseconds in which a healed group must be whole.
+/// The time in microseconds within which the group must converge after the faults end.
 const CONVERGENCE_TIMEOUT: i64 = 20 * SECOND;
-/// Happenings of a run; an ordinary one has some thousand.
+/// The maximum number of events in one run. A typical run has a few thousand.
 const SIM_EVENTS_MAX: u64 = 300_000;
-/// Shorter than those of the product, so that a simulated second sees more elections.
+/// Raft timeouts that are shorter than in production, so that more elections fit into a simulated second.
 const OPTIONS: Options =
     Options { heartbeat_millis: 40, election_min_millis: 200, election_max_millis: 400, transfer_millis: 150 };
 
-/// Something that will happen. What belongs to a life does not when that life has ended.
+/// A scheduled event. An event for a specific incarnation of a process is dropped if that incarnation has ended.
 #[derive(Clone, Debug)]
 enum SimEvent {
     Wake {
@@ -48,7 +50,8 @@ enum SimEvent {
         to: usize,
         message: Message,
     },
-    /// A save has ended: whether it reached the disk, and whether it says so.
+    /// A save has finished. `is_persisted` says whether it reached the disk, and `is_reported` whether the core is told
+    /// of success.
     Saved {
         member: usize,
         incarnation: u64,
@@ -56,7 +59,7 @@ enum SimEvent {
         is_persisted: bool,
         is_reported: bool,
     },
-    /// A leader's marker is appended.
+    /// A new leader appends its term marker.
     AppendMarker {
         member: usize,
         incarnation: u64,
@@ -73,7 +76,7 @@ enum SimEvent {
         incarnation: u64,
     },
     StreamDelivery {
-        rng_stream: StreamId,
+        stream: StreamId,
         to_leader: bool,
         stream_message: StreamMessage,
         from: (usize, u64, i32),
@@ -96,7 +99,7 @@ enum SimEvent {
 }
 
 impl SimEvent {
-    /// Whose process must run for it.
+    /// Returns the member whose process must be running for this event, and the required incarnation, if any.
     fn subject(&self) -> Option<(usize, Option<u64>)> {
         match *self {
             SimEvent::Wake { member, incarnation }
@@ -116,27 +119,29 @@ pub struct World {
     now: i64,
     queue: BTreeMap<(i64, u64), SimEvent>,
     next_sequence: u64,
-    /// One stream of chance for each purpose.
+    /// The random generator for faults. Each purpose has its own generator.
     fault_rng: SeededRng,
     disk_rng: SeededRng,
     producer_rng: SeededRng,
     loss_rng: SeededRng,
     network: Network,
     machines: Vec<Machine>,
-    /// Logs are synced before anything is said of them; otherwise only processes die.
+    /// Whether a member fsyncs its log before acknowledging it (SYNC_FLUSH). Otherwise only a minority loses power at a
+    /// time.
     sync_flush: bool,
-    /// Disks are replaced by empty ones; then nobody changes the members.
+    /// Whether disks may be replaced by empty ones. Such runs have no membership changes.
     wipes_disks: bool,
     save_failure_permille: i64,
     slow_save_permille: i64,
-    /// Microseconds from one write, fault or operator's wish to the next, at most; and which faults there are: with some of them alone others show.
+    /// The maximum time in microseconds between two writes. The next two fields do the same for faults and operator
+    /// actions. `fault_kinds` selects the faults of this run, because some bugs show only when other faults are absent.
     write_pause: i64,
     fault_pause: i64,
     operator_pause: i64,
     fault_kinds: Vec<u8>,
     healed_at: Option<i64>,
     tag: u64,
-    /// Who was last told to stand, and in which term of its leader.
+    /// The member that a leader last asked to take over, and that leader's term.
     successor: Option<(usize, i32)>,
     committed_log: CommittedLog,
     leaders: Leaders,
@@ -146,7 +151,7 @@ pub struct World {
     coverage: Coverage,
 }
 
-/// One seed, from its beginning to a whole group.
+/// Simulates one seed until the group has converged or an invariant is violated.
 pub fn run(seed: u64, bug: Option<Bug>, verbose: bool) -> Result<Coverage, String> {
     let mut world = World::new(seed, bug, verbose);
     let mut event_count = 0;
@@ -154,7 +159,7 @@ pub fn run(seed: u64, bug: Option<Bug>, verbose: bool) -> Result<Coverage, Strin
         world.now = at;
         event_count += 1;
         if event_count > SIM_EVENTS_MAX {
-            return Err("too much happens".to_owned());
+            return Err("the run exceeded the maximum number of events".to_owned());
         }
         if matches!(sim_event, SimEvent::CheckConvergence) {
             match world.check_converged() {
@@ -236,7 +241,7 @@ impl World {
             memberships: Memberships::default(),
             coverage: Coverage::default(),
         };
-        world.trace(|| format!("{voters} voters, {spare} spare, syncs: {sync_flush}, {:?}", "begin"));
+        world.trace(|| format!("{voters} voters, {spare} spare, sync flush: {sync_flush}, {:?}", "begin"));
         for member in 0..voters + spare {
             let pause = world.fault_rng.between(0, 50_000);
             world.schedule(pause, SimEvent::Start { member });
@@ -287,8 +292,8 @@ impl World {
                 self.on_fsync_finished(member, incarnation, end, truncations)
             }
             SimEvent::CheckLink { member, incarnation: _ } => self.check_link(member),
-            SimEvent::StreamDelivery { rng_stream, to_leader, stream_message, from, to } => {
-                self.on_stream_message(rng_stream, to_leader, stream_message, from, to.0)
+            SimEvent::StreamDelivery { stream, to_leader, stream_message, from, to } => {
+                self.on_stream_message(stream, to_leader, stream_message, from, to.0)
             }
             SimEvent::ProcessExited { member, incarnation: _, subject, exited_incarnation } => {
                 self.on_process_exit(member, subject, exited_incarnation)
@@ -302,7 +307,7 @@ impl World {
         }
     }
 
-    /// Hands an event to a core, and does what it wants.
+    /// Passes an event to a member's core and executes the resulting actions.
     fn handle_event(&mut self, member: usize, event: Event) -> Result<(), String> {
         self.turn(member, Some(event))
     }
@@ -345,7 +350,7 @@ impl World {
         Ok(())
     }
 
-    /// A core wakes when it wants to; one alarm at a time.
+    /// Schedules a wake-up at the core's next deadline, unless an earlier one is pending.
     fn schedule_wake(&mut self, member: usize) {
         let machine = &mut self.machines[member];
         let Some(process) = &machine.process else { return };
@@ -383,11 +388,11 @@ impl World {
         let Some(process) = &leader.process else { return convergence::check(None, &[]) };
         let members = process.raft.membership().members().map(crate::raft::member::index);
         let members: Option<Vec<_>> = members.map(|member| status(&self.machines[member])).collect();
-        convergence::check(status(leader), &members.ok_or("a member does not live")?)
+        convergence::check(status(leader), &members.ok_or("a member is not running")?)
     }
 }
 
-/// Not a decision of the core's: `Action` in words, for the story of one seed.
+/// Formats an action for the trace of a seed. Sent messages are left out.
 fn describe_action(action: &Action) -> Option<String> {
     match action {
         Action::Send { .. } => None,
