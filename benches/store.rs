@@ -1,6 +1,7 @@
-//! What a message costs in the store: append, dispatch, the jobs behind it, and reading it back.
+//! Store benchmark: the cost per message of append, dispatch, background jobs and reading.
 //!
-//! `cargo bench --bench store`; nanoseconds of wall time per message of 1 KiB, one thread, page cache, no sync.
+//! Run it with `cargo bench --bench store`. Results are nanoseconds of wall time per 1 KiB message, on one thread, in
+//! the page cache and without fsync.
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a measurement reads the clock")]
 
@@ -45,7 +46,7 @@ fn run(batch: usize) {
         arrivals.clear();
         let start = Instant::now();
         for job in store.jobs(Now { wall: now, steady: Moment(now.0) }) {
-            // Syncs measure the device, not the store.
+            // Skip fsync jobs, which would measure the device rather than the store.
             if job.device().is_none() {
                 let done = job.run(disk.as_ref());
                 store.complete(done, now);
@@ -89,7 +90,7 @@ fn message(number: usize) -> NewMessage {
     support::store::message("BenchmarkTest", i32::try_from(number).unwrap() % QUEUES, properties.into())
 }
 
-/// Java's defaults, except that nothing is deleted.
+/// Returns Java's default store options, adjusted so that no files are deleted.
 fn options(root: &Path) -> Options {
     support::store::options(root, "mappedFileSizeCommitLog = \"1GiB\"\ndiskMaxUsedSpaceRatio = 95\n").unwrap()
 }

@@ -1,4 +1,5 @@
-//! Adding a broker to a running container and removing it, as `mqadmin addBroker` and `removeBroker` do (902, 903).
+//! Example of adding a broker to a running container and removing it, as `mqadmin addBroker` and `removeBroker` do
+//! (request codes 902 and 903).
 //!
 //! `cargo run --example add_remove`
 #![allow(clippy::disallowed_methods, reason = "an example writes its own file")]
@@ -31,7 +32,7 @@ async fn main() -> ExampleResult<()> {
     let again = peer.add_broker(&running.admin, &conf).await?;
     println!("added again: code {}, it still has {:?}", again.code, peer.pull_all(&broker, "Added", 1).await?);
     if (added.code, twice.code, removed.code, again.code) != (0, 1, 0, 0) {
-        return Err("other codes than expected".into());
+        return Err("unexpected response codes".into());
     }
 
     running.stop().await;

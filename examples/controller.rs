@@ -1,8 +1,9 @@
-//! Three containers, each with a Controller and a broker of one name. The master's is killed, a slave takes over, and the old master comes back as a slave.
+//! Example of Controller failover. Three containers each run a Controller and one replica of broker-a. The master's
+//! container is killed, a slave takes over, and the old master returns as a slave.
 //!
 //! ```text
 //! container 0: NameServer, Controller n0, broker-a
-//! container 1: NameServer, Controller n1, broker-a     the Controllers choose the master; its container gets kill -9
+//! container 1: NameServer, Controller n1, broker-a     the Controllers elect the master; its container gets kill -9
 //! container 2: NameServer, Controller n2, broker-a
 //! ```
 //!
@@ -20,7 +21,8 @@ use support::{ExampleResult, TestClient, broker_table, free_port, get, wait_unti
 
 const TOPIC: &str = "Switched";
 
-/// The containers are processes of this example, started again with a file: `mqcontainer -c FILE` does the same.
+/// Runs the demonstration, which starts this binary again for each container. Given a configuration file, the binary
+/// behaves like `mqcontainer -c FILE`.
 fn main() -> ExampleResult<()> {
     match std::env::args_os().nth(1) {
         Some(file) => run_container(Path::new(&file)),
@@ -55,7 +57,7 @@ async fn demonstrate() -> ExampleResult<()> {
     processes.into_iter().try_for_each(Process::stop)
 }
 
-/// As a producer does: to the master that the NameServer names, and again if that fails.
+/// Sends as a producer does: looks up the master at the NameServer and retries on failure.
 async fn send(peer: &TestClient, namesrv: &str, body: &str) {
     wait_until("a master takes the message", || async {
         let Some((_, master)) = peer.route(namesrv, "TBW102").await.unwrap_or_default().pop() else { return false };
@@ -64,7 +66,7 @@ async fn send(peer: &TestClient, namesrv: &str, body: &str) {
     .await;
 }
 
-/// Waits until /readyz of each says 200, and shows what it says of its broker.
+/// Waits until `/readyz` of every container returns 200, then prints and returns each one's status line for broker-a.
 async fn wait_until_ready(nodes: &[Node]) -> ExampleResult<Vec<String>> {
     let http_get = |node: &Node| get(([127, 0, 0, 1], node.http).into(), "/readyz");
     for node in nodes {
@@ -85,7 +87,7 @@ fn local_address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// One container, and its ports.
+/// Directory and ports of one container.
 struct Node {
     number: usize,
     dir: PathBuf,
@@ -108,16 +110,16 @@ impl Node {
         format!(
             "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\nnamesrvAddr = \"{names}\"\n\
              [http]\nlisten = \"127.0.0.1:{http}\"\n\
-             [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{folder}/kvConfig.json\"\n\
+             [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{dir}/kvConfig.json\"\n\
              [controller]\ncontrollerDLegerPeers = \"{peers}\"\ncontrollerDLegerSelfId = \"n{number}\"\n\
-             controllerStorePath = \"{folder}/controller\"\n\
-             {broker}brokerIP1 = \"127.0.0.1\"\nstorePathRootDir = \"{folder}/store\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
+             controllerStorePath = \"{dir}/controller\"\n\
+             {broker}brokerIP1 = \"127.0.0.1\"\nstorePathRootDir = \"{dir}/store\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
              enableControllerMode = true\ncontrollerAddr = \"{controllers}\"\nallAckInSyncStateSet = true\nslaveReadEnable = true\n",
             names = list(|node| local_address(node.namesrv)),
             peers = list(|node| format!("n{}-{}", node.number, local_address(node.controller))),
             controllers = list(|node| local_address(node.controller)),
             broker = broker_table("broker-a", self.broker),
-            folder = self.dir.display(),
+            dir = self.dir.display(),
         )
     }
 

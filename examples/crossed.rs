@@ -1,5 +1,6 @@
-//! The crossed deployment: two containers, each with a master and the other master's slave; one is killed and comes back. The slave
-//! of its master acts meanwhile (Java: `conf/container/2container-2m-2s`).
+//! Example of a crossed deployment (Java: `conf/container/2container-2m-2s`). Each of two containers runs a master and
+//! the other master's slave. One container is killed and restarted. While it is down, the slave of its master serves as
+//! acting master.
 //!
 //! ```text
 //! container 1: NameServer, broker-a master, broker-b slave
@@ -20,7 +21,8 @@ use support::{ExampleResult, TestClient, broker_table, free_port, wait_until};
 
 const TOPIC: &str = "Crossed";
 
-/// Both containers are processes of this example, started again with a file: `mqcontainer -c FILE` does the same.
+/// Runs the demonstration, which starts this binary again for each container. Given a configuration file, the binary
+/// behaves like `mqcontainer -c FILE`.
 fn main() -> ExampleResult<()> {
     match std::env::args_os().nth(1) {
         Some(file) => run_container(Path::new(&file)),
@@ -42,10 +44,12 @@ async fn demonstrate() -> ExampleResult<()> {
     for number in 1..=2 {
         crossed.send_both(&peer, number).await?;
     }
-    // A master waits for its slave only when the NameServer has named that one to it.
+    // A master waits for its slave only once it has learned of that slave from the NameServer, so check again that both
+    // slaves have caught up.
     crossed.wait_until_caught_up(&peer).await;
     println!("SEND_OK: broker-a and its slave have it, broker-b and its slave have it");
-    // Topics do not travel in the log: a master tells its slaves of them, which takes a moment.
+    // Topic configuration is not part of the commit log. Slaves receive it separately from their master, which takes a
+    // moment.
     wait_until("the slaves know the topic", || async {
         peer.pull(&crossed.slave_a, TOPIC, QueueOffset(0)).await.is_ok()
             && peer.pull(&crossed.slave_b, TOPIC, QueueOffset(0)).await.is_ok()
@@ -54,18 +58,19 @@ async fn demonstrate() -> ExampleResult<()> {
 
     second.kill()?;
     println!("container 2 is killed");
-    wait_until("clients find the slave of broker-b in its place", || async {
+    wait_until("the slave of broker-b is the acting master", || async {
         let masters = peer.route(&crossed.namesrv, TOPIC).await.unwrap_or_default();
         masters.contains(&("broker-b".to_owned(), crossed.slave_b.clone()))
     })
     .await;
     println!("clients find {:?}", peer.route(&crossed.namesrv, TOPIC).await?);
     println!("consumers of broker-b go on at its slave: {:?}", peer.pull_all(&crossed.slave_b, TOPIC, 2).await?);
-    wait_until("broker-a misses its slave", || async {
+    wait_until("broker-a notices that its slave has disconnected", || async {
         peer.ha_status(&crossed.master_a).await.is_ok_and(|status| status.ha_connection_info.is_empty())
     })
     .await;
-    // enableAutoInSyncReplicas: with one replica alive, minInSyncReplicas counts.
+    // With enableAutoInSyncReplicas and only one live replica, the master requires just minInSyncReplicas
+    // acknowledgements.
     wait_until("broker-a takes messages alone", || async {
         peer.send(&crossed.master_a, TOPIC, "3 to broker-a").await.is_ok()
     })
@@ -83,7 +88,7 @@ async fn demonstrate() -> ExampleResult<()> {
     first.stop()
 }
 
-/// Where everything is.
+/// Configuration files and addresses of the deployment.
 struct Crossed {
     files: [PathBuf; 2],
     namesrv: String,
@@ -94,7 +99,7 @@ struct Crossed {
 }
 
 impl Crossed {
-    /// Writes the files of both containers.
+    /// Writes the configuration files of both containers.
     fn write(dir: &Path) -> ExampleResult<Crossed> {
         let namesrv = free_port();
         let [master_a, slave_b, master_b, slave_a] = [(); 4].map(|()| free_port());
@@ -117,7 +122,7 @@ impl Crossed {
         Ok(Crossed { files, namesrv, master_a, slave_a, master_b, slave_b })
     }
 
-    /// Waits until all four serve, and each master has a slave that has all of its log.
+    /// Waits until all four brokers are registered and each slave has replicated its master's whole commit log.
     async fn wait_until_caught_up(&self, peer: &TestClient) {
         wait_until("all four are registered", || async {
             let Ok(route) = peer.route_data(&self.namesrv, "TBW102").await else { return false };
@@ -133,7 +138,8 @@ impl Crossed {
         }
     }
 
-    /// Fails unless both masters answer SEND_OK, which they do when their slaves have the message.
+    /// Sends a message to each master. Fails unless both return SEND_OK, which they do once their slaves have the
+    /// message.
     async fn send_both(&self, peer: &TestClient, number: usize) -> ExampleResult<()> {
         peer.send(&self.master_a, TOPIC, &format!("{number} to broker-a")).await?;
         peer.send(&self.master_b, TOPIC, &format!("{number} to broker-b")).await?;
@@ -141,7 +147,7 @@ impl Crossed {
     }
 }
 
-/// What both containers have.
+/// Returns the configuration that both containers share.
 fn common_config(dir: &Path, namesrv: u16) -> String {
     format!(
         "[container]\nlistenPort = {}\nbindAddress = \"127.0.0.1\"\nnamesrvAddr = \"127.0.0.1:{namesrv}\"\n\

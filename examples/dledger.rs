@@ -1,12 +1,12 @@
-//! A DLedger group of three members: they elect a leader; it is removed while a producer sends, another one leads, and nothing that was
-//! acknowledged is missing.
+//! Example of DLedger failover. Three members elect a leader, which is removed while a producer is sending. Another
+//! member becomes leader, and no acknowledged message is lost.
 //!
 //! ```text
-//! container: NameServer, broker-d n0, broker-d n1, broker-d n2      one of them leads, and is removed
+//! container: NameServer, broker-d n0, broker-d n1, broker-d n2      one of them is the leader, and is removed
 //! ```
 //!
 //! `cargo run --example dledger`
-#![allow(clippy::disallowed_methods, reason = "an example asks for the time")]
+#![allow(clippy::disallowed_methods, reason = "an example reads the clock")]
 
 mod support;
 
@@ -29,8 +29,8 @@ async fn main() -> ExampleResult<()> {
         peer.send(&first, TOPIC, &number.to_string()).await?;
     }
     println!("SEND_OK: two of three members have it");
-    // Before that the group needs every member, and this page says 503.
-    wait_until("any one member may go", || async {
+    // `/readyz` returns 503 until the group can tolerate the loss of any one member.
+    wait_until("the group can tolerate the loss of one member", || async {
         running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
     })
     .await;
@@ -50,7 +50,7 @@ async fn main() -> ExampleResult<()> {
     Ok(())
 }
 
-/// Where clients find the leader: the member that is registered under id 0.
+/// Returns the leader's address. The leader is the member that is registered under broker id 0.
 async fn leader(running: &RunningContainer, peer: &TestClient) -> ExampleResult<String> {
     leader_other_than(running, peer, "").await
 }
@@ -61,5 +61,5 @@ async fn leader_other_than(running: &RunningContainer, peer: &TestClient, previo
         route.into_iter().find(|(name, address)| name == "broker-d" && address != previous).map(|(_, address)| address)
     };
     wait_until("a leader is registered", || async { found().await.is_some() }).await;
-    Ok(found().await.ok_or("it has gone again")?)
+    Ok(found().await.ok_or("the leader is no longer registered")?)
 }

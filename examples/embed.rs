@@ -1,4 +1,4 @@
-//! A NameServer and a broker within a program of one's own: `cargo run --example embed`
+//! Example of embedding a NameServer and a broker in your own program: `cargo run --example embed`
 
 use mqcontainer::{Configuration, Container};
 

@@ -1,4 +1,5 @@
-//! A stock Java `.conf` as it is: included from the TOML, and shown by GET_BROKER_CONFIG as a Java broker shows its own.
+//! Example of using an unmodified Java `.conf` file. The TOML configuration includes it, and GET_BROKER_CONFIG reports
+//! its values as a Java broker would.
 //!
 //! `cargo run --example java_conf`
 #![allow(clippy::disallowed_methods, reason = "an example writes its own file")]

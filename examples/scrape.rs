@@ -1,4 +1,5 @@
-//! One scrape for all brokers of the process, and the pages beside it.
+//! Example of the HTTP endpoints: one `/metrics` scrape for all brokers of the process, plus `/livez`, `/readyz` and
+//! `/brokers`.
 //!
 //! `cargo run --example scrape`
 

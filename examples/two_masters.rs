@@ -1,4 +1,5 @@
-//! Two masters in one process: messages to both, found through the NameServer inside and read back.
+//! Example of two masters in one process. A client finds them through the embedded NameServer, sends messages to both
+//! and reads them back.
 //!
 //! `cargo run --example two_masters`
 

@@ -1,12 +1,12 @@
-//! What a message costs, in units that do not depend on the machine's speed: allocations, allocated bytes, reads and writes on the
-//! socket. A change that makes a path dearer fails here, and says by how much.
+//! Cost budgets per message, in units that do not depend on the machine's speed: allocations, allocated bytes, and
+//! socket reads and writes. A change that makes a path more expensive fails this test, which reports by how much.
 //!
-//! A container runs in this process; the client is a plain socket with frames made beforehand, which allocates nothing
-//! while it is counted. Background work (upkeep, timers) falls into the counted time too, the more the slower the machine is, so the
-//! cheapest of a few counts is what a message costs, and a bound is that and about a tenth.
+//! A container runs in this process. The client is a plain socket with prebuilt frames, so it allocates nothing during
+//! a measurement. Background work (maintenance, timers) is counted too, and more so on a slow machine. The cost of a
+//! message is therefore the lowest of several measurements, and each budget is about 10% above that cost.
 
-#![allow(clippy::disallowed_methods, reason = "tests stand outside of the program")]
-#![allow(clippy::unwrap_used, reason = "a test ends there")]
+#![allow(clippy::disallowed_methods, reason = "tests use real files, sockets and clocks")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod support;
 
@@ -30,31 +30,31 @@ use support::{NO_FAST_FAILURE, Outcome, Peer, Running, broker_table, free_port};
 static ALLOCATOR: dhat::Alloc = dhat::Alloc;
 
 const TOPIC: &str = "cost";
-/// Its messages lie between many of the other topic, as of producers that send at the same time.
+/// A topic whose messages are interleaved with many messages of `TOPIC`, as with concurrent producers.
 const MIXED_TOPIC: &str = "cost-mixed";
 const BODY_BYTES: usize = 1024;
-/// As the Java client sends them.
+/// Message properties as the Java client sends them.
 const PROPERTIES: &str =
     "UNIQ_KEY\u{1}7F00000100002A139A5B1B2C3D4E0001\u{2}WAIT\u{1}true\u{2}TAGS\u{1}tag\u{2}KEYS\u{1}key\u{2}";
-/// Rounds before counting: tables grow to their size, the topic is there.
+/// Rounds that run before measuring, so that the topic exists and tables have reached their final size.
 const WARM_UP_ROUNDS: usize = 50;
 const ROUNDS: usize = 400;
-/// How often a path is counted.
+/// Number of times that each path is measured.
 const MEASUREMENTS: usize = 3;
 
-/// A path and what one message of it may cost.
+/// A kind of request and its cost budget per message.
 struct RequestPath {
     name: &'static str,
-    /// Written in one piece.
+    /// The request frames, which the client sends in a single write.
     request: Vec<u8>,
-    /// Answers to it.
+    /// Number of responses that `request` produces.
     responses: usize,
-    /// Messages it moves.
+    /// Number of messages that `request` sends or pulls.
     messages: usize,
     budget: Cost,
 }
 
-/// Per message.
+/// The cost of one message.
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     allocations: f64,
@@ -76,7 +76,7 @@ fn pull_frame(topic: &str) -> Vec<u8> {
     frame::encode_to_bytes(&support::pull_command(topic, QueueOffset(0))).to_vec()
 }
 
-/// Not measured: a message of the mixed topic, seven of the other, and so on.
+/// Returns an unmeasured setup request that sends one message to `MIXED_TOPIC` and seven to `TOPIC`.
 fn interleaved_sends() -> RequestPath {
     let mut request = send_frame_to(MIXED_TOPIC, Serialization::Json);
     request.extend(send_frame(Serialization::Json).repeat(7));
@@ -117,7 +117,7 @@ fn paths() -> Vec<RequestPath> {
             budget: cost(0.8, 1_850.0, 0.04, 0.04),
         },
         RequestPath {
-            name: "pull of 32 messages that lie mixed",
+            name: "pull of 32 interleaved messages",
             request: pull_frame(MIXED_TOPIC),
             responses: 1,
             messages: 32,
@@ -150,7 +150,7 @@ impl RawClient {
         }
     }
 
-    /// What the last answer says.
+    /// Returns the code of the last response.
     fn last_code(&self) -> i32 {
         let header = u32::from_be_bytes([0, self.buffer[1], self.buffer[2], self.buffer[3]]) as usize;
         let mut frame_bytes = BytesMut::from(&((4 + header) as u32).to_be_bytes()[..]);
@@ -159,7 +159,7 @@ impl RawClient {
     }
 }
 
-/// Reads and writes on the broker's port so far.
+/// Returns the number of socket reads and writes on the broker's port so far.
 async fn socket_calls(running: &Running) -> Outcome<(f64, f64)> {
     let (_, metrics) = running.page("/metrics").await?;
     let sum = |name: &str| -> f64 {
@@ -202,7 +202,7 @@ async fn measure_once(path: &RequestPath, running: &Running, client: &mut RawCli
     })
 }
 
-// One test: whatever else ran in this process would be counted too.
+// This must be the only test in the binary, because the allocations of a concurrent test would be counted too.
 #[test]
 fn no_path_exceeds_its_budget() -> Outcome<()> {
     let _profiler = Profiler::builder().testing().build();
@@ -212,12 +212,13 @@ fn no_path_exceeds_its_budget() -> Outcome<()> {
         println!("{:<36} {allocations:.2} allocations, {bytes:.0} bytes", stage.name);
         if allocations > max_allocations || bytes > max_bytes {
             over_budget.push(format!(
-                "{}: {allocations:.2} allocations of {bytes:.0} bytes a message, bound {max_allocations} of {max_bytes}",
+                "{}: {allocations:.2} allocations and {bytes:.0} bytes per message, budget {max_allocations} and \
+                 {max_bytes}",
                 stage.name
             ));
         }
     }
-    // Only now: threads that start allocate, which the parts would be charged with.
+    // The runtime starts only now, because starting threads allocate and that would be charged to the stages.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(3).enable_all().build()?;
     over_budget.extend(runtime.block_on(paths_over_budget())?);
     assert!(over_budget.is_empty(), "{}", over_budget.join("\n"));
@@ -228,7 +229,7 @@ async fn paths_over_budget() -> Outcome<Vec<String>> {
     let mut over_budget = Vec::new();
     let port = free_port();
     let running = Running::start(&(broker_table("a", port) + NO_FAST_FAILURE)).await?;
-    // As in the program.
+    // The mqcontainer binary starts a spare worker too.
     running.env.tasks.start_spare_worker();
     Peer::new().send(&format!("127.0.0.1:{port}"), TOPIC, "creates the topic").await?;
     Peer::new().send(&format!("127.0.0.1:{port}"), MIXED_TOPIC, "creates the topic").await?;
@@ -248,7 +249,7 @@ async fn paths_over_budget() -> Outcome<Vec<String>> {
         ];
         for (metric, actual, budget) in pairs {
             if actual > budget {
-                over_budget.push(format!("{}: {actual:.2} {metric} a message, bound {budget}", path.name));
+                over_budget.push(format!("{}: {actual:.2} {metric} per message, budget {budget}", path.name));
             }
         }
     }

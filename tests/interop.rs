@@ -1,20 +1,22 @@
-//! Stock RocketMQ clients and tools against our container.
+//! Interoperability tests that run stock RocketMQ clients and tools against mqcontainer.
 //!
-//! The programs in `java/` and `go/` are ours, the client libraries are stock: Java 5.5.0 and 4.9.8 from Maven Central, Go
-//! v2.1.2. Each prints `PASS name` or `FAIL name reason`; a test here starts servers, runs one program and reads that.
+//! The programs in `java/` and `go/` belong to this project, but the client libraries are unmodified: Java 5.5.0 and
+//! 4.9.8 from Maven Central, and Go v2.1.2. Each program prints `PASS name` or `FAIL name reason`. A test starts the
+//! servers, runs a program and checks that output.
 //!
 //! ```text
-//!   toolchain   finds java, mvn and go; builds both programs once per content
-//!   server      our container, or with INTEROP_PEER=java the Java NameServer and brokers
-//!   run         one program: start, deadline, verdict
-//!   send consume sql92 order reply retry admin go java_namesrv store_swap replication acting controller dledger dledger_import first_example upgrade
-//!               one family of scenarios each
-//!   grpc        the gRPC clients of Java, Go, Python, Node and Rust through our Proxy; proxy_remoting: Java's older client through it
-//!   prometheus  what a Prometheus makes of our metrics; promtool: what its linter reports
+//!   toolchain   finds java, mvn and go; builds the programs and caches them by source hash
+//!   server      starts mqcontainer, or with INTEROP_PEER=java the Java NameServer and brokers
+//!   run         runs one client program with a deadline and checks its result
+//!   grpc        the gRPC clients of Java, Go, Python, Node and Rust through the mqcontainer Proxy
+//!   proxy_remoting   the Java remoting client through the Proxy
+//!   prometheus  a real Prometheus that scrapes the metrics; promtool runs its linter on them
+//!   all others  one family of scenarios each, such as send, consume, replication or upgrade
 //! ```
 //!
-//! `INTEROP_PEER=java cargo test --test interop` runs the same scenarios against Java itself, which is how we know that they
-//! are right. Without java, mvn, go or prometheus the tests print SKIPPED and pass; with CI=true they fail.
+//! `INTEROP_PEER=java cargo test --test interop` runs the same scenarios against Java RocketMQ, which validates the
+//! scenarios themselves. If java, mvn, go or prometheus is missing, the tests that need it print SKIPPED and pass. With
+//! `CI=true` they fail instead.
 
 #![allow(clippy::disallowed_methods, reason = "tests start processes and poll them")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed expectation is a failed test, in helpers too")]
@@ -45,6 +47,7 @@ mod interop {
     pub mod run;
     pub mod send;
     pub mod server;
+    pub mod spring;
     pub mod sql92;
     pub mod store_swap;
     pub mod timers;

@@ -1,4 +1,5 @@
-//! `cargo +nightly fuzz run auto_switch`: any bytes are refused, wait for more, or are frames that can be written and read again.
+//! Fuzz target for the Controller-mode replication frames: `cargo +nightly fuzz run auto_switch`. Any input is
+//! rejected, is incomplete, or decodes to a frame that survives a round trip.
 #![no_main]
 
 use bytes::BytesMut;

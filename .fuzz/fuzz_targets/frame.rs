@@ -1,5 +1,5 @@
-//! `cargo +nightly fuzz run frame`: bytes of a connection, in one piece and split in two, must give the same frames,
-//! and every frame must come back from its own encoding.
+//! Fuzz target for remoting frames: `cargo +nightly fuzz run frame`. The input must decode to the same frames whether
+//! it arrives whole or split in two, and every frame must survive a round trip.
 #![no_main]
 
 use bytes::BytesMut;

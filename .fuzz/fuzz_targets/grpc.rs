@@ -1,4 +1,5 @@
-//! `cargo +nightly fuzz run grpc`: any bytes give the same messages however they are cut, and receipts and ids are read as they are written.
+//! Fuzz target for gRPC parsing: `cargo +nightly fuzz run grpc`. The input must yield the same messages however it is
+//! split, and receipt handles and transaction ids must survive a round trip.
 #![no_main]
 
 use bytes::Bytes;

@@ -1,4 +1,5 @@
-//! `cargo +nightly fuzz run pop`: any text is refused as a handle or as a pop's answer, or gives handles that are read back the same.
+//! Fuzz target for POP receipt handles: `cargo +nightly fuzz run pop`. Any text, parsed as a handle or as a POP
+//! response, is rejected or yields handles that survive a round trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,5 @@
-//! `cargo +nightly fuzz run record`: a record that is read is exactly as long as it says and comes back from its own encoding.
+//! Fuzz target for commit log records: `cargo +nightly fuzz run record`. A parsed record has exactly its declared
+//! length and survives a round trip.
 #![no_main]
 
 use bytes::BytesMut;
@@ -9,7 +10,7 @@ use mqcontainer::protocol::{batch, properties};
 fuzz_target!(|bytes: &[u8]| {
     let _any_count = batch::messages(bytes).count();
     read(bytes);
-    // Size and magic right, so that the fuzzer gets past them.
+    // Write a valid size and magic code, so that the fuzzer gets past those checks.
     for magic in [MAGIC_V1, MAGIC_V2] {
         let mut framed = bytes.to_vec();
         if framed.len() >= 8 {

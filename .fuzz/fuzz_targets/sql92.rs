@@ -1,4 +1,5 @@
-//! `cargo +nightly fuzz run sql92`: any text is refused with a place inside of it or has an answer, and blanks around it change nothing.
+//! Fuzz target for SQL92 filters: `cargo +nightly fuzz run sql92`. Any text is either rejected with an error position
+//! inside the text or can be evaluated. Leading whitespace does not change the result.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,5 @@
-//! `cargo +nightly fuzz run timer`: any bytes are refused as a recall handle and as progress of timers, or mean the same when they are written again.
+//! Fuzz target for recall handles and timer progress: `cargo +nightly fuzz run timer`. Any input is rejected or
+//! survives a round trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

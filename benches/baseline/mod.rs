@@ -1,15 +1,18 @@
-//! The floor: the least program that does a broker's work for a send, and so the measured limit of a machine.
+//! Baseline server ("the floor" in reports): the smallest program that does a broker's work for a send. It measures the
+//! limit of the machine.
 //!
 //! ```text
-//! epoll -> one read of each ready connection -> frames: opaque and body, nothing else
-//!       -> one pwrite of all records of the round -> [fdatasync] -> one write of answers to each connection
+//! epoll -> one read per ready connection -> parse only the opaque and body of each frame
+//!       -> one pwrite for all records of the round -> [fdatasync] -> one write of responses per connection
 //! ```
 //!
-//! It stores as many bytes as a broker would, the body and zeros for the rest, and answers as a broker does; it has no queues, no
-//! index, no checks. Whatever a client asks besides is answered with success and the same constant route, so it is
-//! its own NameServer. One thread: with several, each finds fewer frames ready, and every wake-up, write and sync serves fewer
-//! messages (docs/benchmarks/performance-notes.md has the figures). Group commit needs no more either: what comes during a sync
-//! waits in the sockets and is the next round.
+//! It stores as many bytes as a broker would (the body, padded with zeros) and responds like a broker, but has no
+//! queues, index or validation. Every other request succeeds and route queries get a constant route, so it is also its
+//! own NameServer.
+//!
+//! It uses one thread. With more, each thread finds fewer frames ready, so every wake-up, write and fsync serves fewer
+//! messages (see docs/benchmarks/performance-notes.md). Group commit needs no second thread either: requests that
+//! arrive during an fsync wait in the sockets and form the next round.
 
 mod peer;
 mod route;
@@ -29,27 +32,27 @@ use rustix::io::Errno;
 use peer::Peer;
 use route::Route;
 
-/// Runs the floor instead of measuring
+/// Runs the baseline server instead of the benchmark
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
-    /// Where clients find it, as NameServer and as broker
+    /// Port on which it serves as both NameServer and broker
     #[arg(long)]
     port: u16,
-    /// The one file records go to; an old one is overwritten
+    /// File to write records to; an existing file is overwritten
     #[arg(long)]
     file: PathBuf,
-    /// Answer after fdatasync
+    /// Respond only after fdatasync
     #[arg(long)]
     sync: bool,
 }
 
-/// Most connections with something to read that one round takes.
+/// Maximum number of ready connections handled in one round.
 const READY_MAX: usize = 1024;
-/// The file grows by so much, as a commit log does by its files.
+/// The file is preallocated in steps of this size, as a commit log grows by whole files.
 const FILE_GROWTH_BYTES: u64 = 1 << 30;
 const LISTENER_TOKEN: u64 = u64::MAX;
 
-/// Never returns; the process is ended by a signal.
+/// Serves clients until a signal terminates the process.
 pub fn run(arguments: &Arguments) -> ! {
     let mut server = BaselineServer::new(arguments);
     let mut ready = Vec::with_capacity(READY_MAX);
@@ -66,13 +69,13 @@ struct BaselineServer {
     epoll: OwnedFd,
     listener: TcpListener,
     route: Route,
-    /// By the number epoll knows a connection by; closed ones leave a gap that the next connection takes.
+    /// Connections, indexed by epoll token. A closed connection leaves a slot that the next one reuses.
     peers: Vec<Option<Peer>>,
     file: File,
     sync: bool,
     written: u64,
     allocated: u64,
-    /// Of the round.
+    /// Records of the current round that are not written yet.
     records: Vec<u8>,
 }
 
@@ -95,7 +98,7 @@ impl BaselineServer {
         }
     }
 
-    /// Everything that is ready, from its bytes to its answers.
+    /// Runs one round: reads every ready connection, writes the records, then sends the responses.
     fn process_ready(&mut self, ready: &mut Vec<epoll::Event>) {
         for event in ready.iter() {
             let token = event.data.u64();

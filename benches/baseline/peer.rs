@@ -1,4 +1,4 @@
-//! One connection: bytes in, records and answers out.
+//! Client connection of the baseline server: turns requests into records and responses.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -11,31 +11,32 @@ use rustix::event::epoll::EventFlags;
 
 use super::route::Route;
 
-/// One read takes at most so much, unless a single frame is longer.
+/// Maximum size of one read, unless a single frame is longer.
 const READ_MAX: usize = 128 * 1024;
-/// Fixed fields of a stored record and the lengths of its three texts, without the texts and the body.
+/// Size of a stored record without its body, topic and properties, but with their three length fields.
 const RECORD_FIXED_BYTES: usize = 91;
-/// The properties a broker adds (CLUSTER, MSG_REGION, TRACE_ON) less those it removes (WAIT).
+/// Size of the properties that a broker adds (CLUSTER, MSG_REGION, TRACE_ON) minus the one it removes (WAIT).
 const BROKER_PROPERTY_BYTES: usize = 52;
-/// Fixed fields of a message inside a batch.
+/// Size of the fixed fields of a message inside a batch.
 const BATCH_FIXED_BYTES: usize = 22;
 
-/// An answer to a send; both numbers are written over the blanks.
+/// Template of a send response. `write_response` fills in the two leading lengths and the opaque.
 const SEND_RESPONSE: &[u8] = b"\0\0\0\0\0\0\0\0{\"code\":0,\"extFields\":{\"queueId\":\"0\",\
     \"msgId\":\"7F000001000078BF0000000000000104\",\"TRACE_ON\":\"true\",\"MSG_REGION\":\"DefaultRegion\",\"queueOffset\":\"0\"},\
     \"flag\":1,\"language\":\"JAVA\",\"serializeTypeCurrentRPC\":\"JSON\",\"version\":513,\"opaque\":           }";
-/// Blanks for it, its sign included.
+/// Number of spaces reserved for the opaque in the template, including its sign.
 const OPAQUE_DIGITS: usize = 11;
 
 pub struct Peer {
     pub socket: TcpStream,
     input: Vec<u8>,
-    /// Bytes of `input` that hold something.
+    /// Number of valid bytes in `input`.
     filled: usize,
     output: Vec<u8>,
-    /// Bytes a record has besides its body, learnt from the first send of each kind: (single, in a batch).
+    /// Bytes that a record needs besides its body, as (single message, message in a batch). Each is computed from the
+    /// first send of that kind.
     record_overhead: (Option<usize>, Option<usize>),
-    /// The socket took no more; nothing is read until it does.
+    /// Whether the socket's send buffer is full. Reading pauses until the pending output is written.
     blocked: bool,
 }
 
@@ -45,7 +46,7 @@ impl Peer {
         Peer { socket, input, filled: 0, output: Vec::new(), record_overhead: (None, None), blocked: false }
     }
 
-    /// Reads once and takes all whole frames; false when the client has gone.
+    /// Reads once and handles all complete frames. Returns false if the client has disconnected.
     pub fn read(&mut self, records: &mut Vec<u8>, route: &Route) -> bool {
         if self.blocked {
             return true;
@@ -91,7 +92,7 @@ impl Peer {
         write_response(&mut self.output, opaque(header));
     }
 
-    /// Writes all answers at once; `Some` when epoll has to look for something else from now on.
+    /// Writes all pending responses in one call. Returns the new epoll interest if it has to change.
     pub fn write(&mut self) -> std::io::Result<Option<EventFlags>> {
         let written = match self.output.is_empty() {
             true => 0,
@@ -110,7 +111,8 @@ fn read_u32(bytes: &[u8], at: usize) -> Option<usize> {
     Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?) as usize)
 }
 
-/// Texts of a record from a whole header, once for each connection: the clients' headers are all of one length.
+/// Returns `fixed` plus the lengths of the topic and properties. Decoding the full header once per connection is
+/// enough, because these lengths are the same in all of a client's sends.
 #[cold]
 fn overhead_from_header(frame: &[u8], fixed: usize) -> usize {
     let command = frame::decode(&mut BytesMut::from(frame)).unwrap().unwrap();
@@ -119,7 +121,7 @@ fn overhead_from_header(frame: &[u8], fixed: usize) -> usize {
     fixed + header.topic.len() + header.properties.unwrap_or_default().len()
 }
 
-/// Of a batch: each message begins with its length.
+/// Counts the messages in a batch body, where each message begins with its length.
 fn count_messages(batch: &[u8]) -> usize {
     let (mut at, mut count) = (0, 0);
     while let Some(length) = read_u32(batch, at).filter(|length| *length > 0) {
@@ -129,7 +131,8 @@ fn count_messages(batch: &[u8]) -> usize {
     count
 }
 
-/// The last number of that name: fields before it may hold any text.
+/// Returns the digits of the header's `opaque` field. The search starts at the end because earlier fields may contain
+/// any text.
 fn opaque(header: &[u8]) -> &[u8] {
     const NAME: &[u8] = b"\"opaque\":";
     let at = header.windows(NAME.len()).rposition(|window| window == NAME).unwrap() + NAME.len();

@@ -1,4 +1,5 @@
-//! What clients ask besides sending, answered by the library: every topic is here, everything else succeeds.
+//! Baseline server's responses to requests other than sends, built with the library. Every topic routes to this server,
+//! and all other requests succeed.
 
 use bytes::BytesMut;
 use mqcontainer::protocol::body::route::{BrokerData, ClusterInfo, QueueData, TopicRouteData};
@@ -42,7 +43,7 @@ impl Route {
         Route { topic: json::to_java(&topic), cluster: json::to_java(&cluster) }
     }
 
-    /// Empty for a request that wants none.
+    /// Returns the encoded response, or no bytes for a one-way request.
     #[cold]
     pub fn respond(&self, request: &[u8]) -> Vec<u8> {
         let command = frame::decode(&mut BytesMut::from(request)).unwrap().unwrap();

@@ -1,19 +1,22 @@
-//! What a majority costs: a DLedger group of three members, beside a SYNC_MASTER with two slaves and beside Java's DLedger.
+//! DLedger benchmark: compares a group of three members with a SYNC_MASTER that has two slaves, and with Java's
+//! DLedger.
 //!
 //! ```text
 //! for each round, for each deployment (alternating):
-//!     NameServer (not measured) -> three brokers, a leader or a master among them: idle -> fixed rate -> 16 sync producers -> saturated
+//!     NameServer (not measured) -> three brokers, one is leader or master: idle -> fixed rate -> 16 sync producers -> saturated
 //! medians over the rounds -> docs/benchmarks/dledger.md, docs/benchmarks/bench/dledger.json, docs/benchmarks/bench/dledger.svg
 //! ```
 //!
-//!     cargo bench --bench dledger                 ours and Java 5.5.0's (needs java and mvn), three rounds, about 8 minutes
-//!     cargo bench --bench dledger -- --quick      one short round into target/, to see whether it works
-//!     cargo bench --bench dledger -- --no-java    ours alone
+//! ```text
+//! cargo bench --bench dledger                 mqcontainer and Java 5.5.0 (needs java and mvn), three rounds, about 8 minutes
+//! cargo bench --bench dledger -- --quick      smoke test: one short round, written to target/
+//! cargo bench --bench dledger -- --no-java    mqcontainer only
+//! ```
 //!
-//! CPU is the servers' user and system time from /proc, of all three brokers together, NameServer left out.
+//! CPU is the total user and system time of the three brokers, from /proc. It excludes the NameServer.
 
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot continue panics")]
 
 #[path = "../harness/mod.rs"]
 mod harness;
@@ -27,17 +30,17 @@ use harness::replicated::{Replicated, Settings, Work};
 use harness::{machine, process};
 use results::{Report, Sample};
 
-/// What a majority costs
+/// Measures the cost of DLedger replication
 #[derive(Parser, Clone, Debug)]
 pub struct Arguments {
     #[command(flatten)]
     settings: Settings,
-    /// Messages a second of the load at a fixed rate
+    /// Messages per second of the fixed-rate load
     #[arg(long, default_value_t = 500.0)]
     rate: f64,
 }
 
-/// All write three copies and acknowledge what two have.
+/// Every deployment writes three replicas and acknowledges a message once two have it.
 const BROKERS: usize = 3;
 const DLEDGER_ONE_PROCESS: Layout = Layout { group: Group::Dledger, kind: Kind::OneContainer };
 const DLEDGER_SEPARATE_PROCESSES: Layout = Layout { group: Group::Dledger, kind: Kind::Processes };
@@ -69,7 +72,7 @@ fn main() {
     markdown::write(&report, &settings.out("dledger"));
 }
 
-/// One run of one deployment.
+/// Measures one deployment for one round.
 fn sample(arguments: &Arguments, layout: Layout, round: usize, java: Option<&str>) -> Sample {
     let settings = &arguments.settings;
     let load_average = machine::load_average();
@@ -84,7 +87,7 @@ fn sample(arguments: &Arguments, layout: Layout, round: usize, java: Option<&str
     let sync = brokers.send(Work::Sync);
     let saturated = brokers.send(Work::Saturated);
     let memory_after_mib = brokers.deployment.memory_mib();
-    // Not asked to stop: Java's take half a minute for it.
+    // Kill the brokers, because Java's take half a minute to shut down gracefully.
     brokers.deployment.kill_brokers();
     Sample { layout, round, load_average, ready_s, idle, memory_after_mib, rate, sync, saturated }
 }

@@ -1,4 +1,4 @@
-//! docs/benchmarks/dledger.md, its picture and the raw figures.
+//! Output of the DLedger benchmark: docs/benchmarks/dledger.md, its chart and the raw results.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -12,22 +12,23 @@ use crate::{
     MASTER_SLAVE_SEPARATE_PROCESSES,
 };
 
-const INTRODUCTION: &str = "\
-# What a majority costs
+const INTRODUCTION: &str = "# DLedger performance
 
-Written by `cargo bench --bench dledger`. [Raw figures](bench/dledger.json): every run.
+Written by `cargo bench --bench dledger`. The [raw results](bench/dledger.json) contain every run.
 
-A DLedger group of three members, a SYNC_MASTER with two slaves (inSyncReplicas = 2), and Java 5.5.0's DLedger group of three in its
-BrokerContainer, one after the other in each round, under 1 KiB sends of `mqcontainer bench` over 16 connections on the same
-machine. All of them write three copies there and answer a send when two brokers have it; ASYNC_FLUSH, all else Java's defaults, jars of Maven
-Central, default options of the virtual machine, and a million messages before the first figure. Figures are medians of the rounds. CPU and memory are those of the three brokers together, from /proc.
+Each round measures a DLedger group of three members, a SYNC_MASTER with two slaves (inSyncReplicas = 2), and Java
+5.5.0's DLedger group of three in its BrokerContainer. `mqcontainer bench` sends 1 KiB messages over 16 connections from
+the same machine. Every deployment writes three replicas and acknowledges a send once two brokers have it. All use
+ASYNC_FLUSH and otherwise Java's defaults. Java runs the jars from Maven Central with default JVM options and is warmed
+up with a million messages. Results are medians of the rounds. CPU and memory are totals of the three brokers, from
+/proc.
 
 - *saturated*: 1,024 sends in flight; *16 producers*: one in flight on each connection.
-- *fixed rate*: an open loop, from when a send was due to its answer, at a rate that Java's group sustains.
-- *ready*: from the start of the first process until all three are registered, the leader or master among them.
+- *fixed rate*: an open loop at a rate that Java sustains. Latency runs from when a send was due to its response.
+- *ready*: time from the start of the first process until all three are registered, including the leader or master.
 ";
 
-/// Figures in the picture.
+/// Metrics shown in the chart.
 const PANELS: [(&str, &str); 9] = [
     (THROUGHPUT, MORE_IS_BETTER),
     ("saturated: server CPU", LESS_IS_BETTER),
@@ -40,7 +41,7 @@ const PANELS: [(&str, &str); 9] = [
     ("ready", LESS_IS_BETTER),
 ];
 
-/// What one figure of a group is to be, as a multiple of another deployment's.
+/// Target for one metric of a DLedger group, as a multiple of the same metric of another deployment.
 struct Goal {
     metric: &'static str,
     group: Layout,
@@ -73,7 +74,7 @@ const GOALS: [Goal; 6] = [
 ];
 
 impl Goal {
-    /// A row of the table of goals; `None` without a measurement.
+    /// Returns this goal's row in the goals table, or `None` if it was not measured.
     fn row(&self, report: &Report) -> Option<String> {
         let ratio = report.table.ratio(self.metric, self.group, self.other)?;
         let (goal, is_reached) = match self.bound {
@@ -86,21 +87,22 @@ impl Goal {
     }
 }
 
-/// The page.
+/// Renders the report as Markdown.
 pub fn render(report: &Report) -> String {
     let machine = report.machine.line();
     let Report { rounds, seconds, rate, .. } = report;
     let mut document =
         format!("{INTRODUCTION}\n{machine}; rounds: {rounds} of {seconds} s, {rate} messages/s at the fixed rate.\n\n");
     document += &report.table.markdown(Layout::name, None);
-    document += "\n## Goals\n\n| figure | of | as a multiple of | measured | goal | |\n|---|---|---|---|---|---|\n";
+    document +=
+        "\n## Goals\n\n| metric | deployment | as a multiple of | measured | goal | |\n|---|---|---|---|---|---|\n";
     for row in GOALS.iter().filter_map(|goal| goal.row(report)) {
         let _ = writeln!(document, "{row}");
     }
     document + "\n![DLedger](bench/dledger.svg)\n"
 }
 
-/// Page, picture and raw figures.
+/// Writes the Markdown report, the chart and the raw results.
 pub fn write(report: &Report, out: &Path) {
     publish(out, "dledger.md", &render(report));
     publish(out, "bench/dledger.json", &(serde_json::to_string_pretty(report).unwrap() + "\n"));

@@ -1,4 +1,4 @@
-//! What came out: samples of single runs and medians of them.
+//! Results of the DLedger benchmark: the samples of each round and their medians.
 
 use serde::Serialize;
 
@@ -8,25 +8,25 @@ use crate::harness::generator::Load;
 use crate::harness::machine::{Machine, command};
 use crate::harness::table::{FAILED, MetricSpec, Table};
 
-/// One run of one deployment.
+/// Measurements of one deployment in one round.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sample {
     #[serde(flatten)]
     pub layout: Layout,
     pub round: usize,
-    /// Of the minute before.
+    /// One-minute load average before the run.
     pub load_average: f64,
-    /// Until all were registered, of a DLedger group with its leader.
+    /// Seconds until all brokers were registered and, for a DLedger group, a leader was among them.
     pub ready_s: f64,
     pub idle: Idle,
-    /// After all load.
+    /// Memory use after all loads have run.
     pub memory_after_mib: f64,
     pub rate: Load,
     pub sync: Load,
     pub saturated: Load,
 }
 
-/// All of it.
+/// Complete results of one benchmark run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     #[serde(flatten)]
@@ -34,7 +34,7 @@ pub struct Report {
     pub command: String,
     pub rounds: usize,
     pub seconds: f64,
-    /// Messages a second.
+    /// Messages per second of the fixed-rate load.
     pub rate: f64,
     #[serde(flatten)]
     pub table: Table<Layout>,
@@ -59,7 +59,7 @@ const METRICS: [MetricSpec<Sample, f64>; 20] = [
     ("fixed rate: p99.9", "us", |sample| sample.rate.p99_9_us),
     ("idle: memory", "MiB", |sample| sample.idle.memory_mib),
     ("idle: CPU of a core", "%", |sample| sample.idle.cpu_percent),
-    #[expect(clippy::cast_precision_loss, reason = "a few hundred")]
+    #[expect(clippy::cast_precision_loss, reason = "thread counts are small")]
     ("idle: threads", "", |sample| sample.idle.threads as f64),
     ("after load: memory", "MiB", |sample| sample.memory_after_mib),
     ("ready", "s", |sample| sample.ready_s),

@@ -1,4 +1,4 @@
-//! The same brokers, deployed in one of several ways.
+//! Benchmark deployments: a NameServer and brokers, run by mqcontainer or Java in one or several processes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,15 +23,15 @@ use super::scrape;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// All in one process of ours.
+    /// All brokers in one mqcontainer process.
     OneContainer,
-    /// Each in a process of ours.
+    /// One mqcontainer process per broker.
     Processes,
-    /// All in Java's BrokerContainer.
+    /// All brokers in one Java BrokerContainer.
     JavaContainer,
-    /// Each in a BrokerContainer of Java's.
+    /// One Java BrokerContainer per broker.
     JavaContainers,
-    /// The program that does the least work (benches/floor), always one broker.
+    /// The minimal baseline server (benches/baseline), which always acts as one broker.
     Floor,
 }
 
@@ -46,25 +46,25 @@ impl Kind {
         }
     }
 
-    /// Java's, which is slow until its code is compiled.
+    /// Returns whether the brokers run on a JVM, which is slow until the JIT compiler has warmed up.
     pub fn is_java(self) -> bool {
         matches!(self, Kind::JavaContainer | Kind::JavaContainers)
     }
 }
 
-/// What the brokers are to each other.
+/// Replication relationship between the brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Group {
-    /// Nothing: masters of their own.
+    /// Independent masters without replication.
     Masters,
-    /// Replicas of one name with ids from 0 on: a master and its slaves.
+    /// A master and its slaves: one broker name, with ids starting at 0.
     Replicas,
     /// Members of one DLedger group.
     Dledger,
 }
 
-/// Who is deployed, and how: what a column of a table is about.
+/// Replication mode and process layout of a deployment. Each layout is one column of a results table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Layout {
     pub group: Group,
@@ -80,7 +80,7 @@ impl Layout {
         }
     }
 
-    /// In pictures: groups by colour, Java's apart.
+    /// Returns the chart legend entry. Each replication mode has its own colour, and so do the Java deployments.
     pub fn legend_entry(self) -> LegendEntry {
         let colour = match (self.group, self.kind) {
             (_, Kind::JavaContainer) => chart::ORANGE,
@@ -100,20 +100,20 @@ pub struct Plan {
     pub kind: Kind,
     pub brokers: usize,
     pub group: Group,
-    /// Our server.
+    /// Path of the mqcontainer binary.
     pub server: PathBuf,
-    /// The class path of Java's, for those kinds.
+    /// Class path of the Java servers, needed only for the Java kinds.
     pub java: Option<String>,
-    /// Whether a send is answered after its bytes are synced.
+    /// Whether brokers respond to a send only after fsync (SYNC_FLUSH).
     pub sync_flush: bool,
-    /// Lines for every broker besides, in Java's spelling.
+    /// Extra configuration lines for every broker, in Java `.conf` syntax.
     pub conf: String,
 }
 
 /// Running brokers and their NameServer.
 pub struct Deployment {
     pub namesrv: String,
-    /// From the start of the first process to the last broker's registration.
+    /// Time from the start of the first broker process to the last broker's registration.
     pub ready: Duration,
     pub kind: Kind,
     servers: Vec<Process>,
@@ -123,21 +123,22 @@ pub struct Deployment {
     launcher: Launcher,
 }
 
-/// Without clients.
+/// Resource use of a deployment that has no clients.
 #[derive(Clone, Debug, Serialize)]
 pub struct Idle {
-    /// What the processes need together: pages that they share count once (PSS).
+    /// Total memory of the processes, counting shared pages once (PSS).
     pub memory_mib: f64,
     pub threads: u64,
     pub cpu_percent: f64,
 }
 
-/// Recovery of many messages may take long.
+/// Generous, because recovering a store with many messages can take long.
 const READY_TIMEOUT: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Of the commit log files of a broker, these may still be written, dispatched or read.
+/// Number of newest commit log files per broker that are never discarded, because they may still be written, dispatched
+/// or read.
 const FILES_KEPT: usize = 2;
-/// The floor has one file, which grows by so much.
+/// Step by which the baseline server's single file grows.
 const BASELINE_FILE_GROWTH_BYTES: u64 = 1 << 30;
 
 impl Deployment {
@@ -145,7 +146,7 @@ impl Deployment {
         Deployment::start_each(plan, |_| String::new())
     }
 
-    /// With more lines for single brokers, by their number.
+    /// Starts the deployment, adding `lines(index)` to the configuration of each broker.
     pub fn start_each(plan: &Plan, lines: impl Fn(usize) -> String) -> Deployment {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap().keep();
         let launcher = Launcher { plan: plan.clone(), directory };
@@ -169,9 +170,10 @@ impl Deployment {
         deployment
     }
 
-    /// Again after [`Deployment::stop_brokers`] or [`Deployment::kill_brokers`], with the same stores; sets `ready`.
+    /// Starts the brokers and sets `ready`. After [`Deployment::stop_brokers`] or [`Deployment::kill_brokers`], they
+    /// reuse their stores.
     pub fn start_brokers(&mut self) {
-        // A NameServer that still lists brokers of before would make these ready too early.
+        // Wait for the previous registrations to disappear, or the new brokers would seem ready too early.
         if self.kind != Kind::Floor {
             await_brokers(&self.namesrv, |cluster| broker_count(cluster) == 0, &mut []);
         }
@@ -192,7 +194,7 @@ impl Deployment {
         self.ready = started_at.elapsed();
     }
 
-    /// Until the NameServer knows all brokers, and of a DLedger group the leader.
+    /// Waits until all brokers are registered with the NameServer and, for a DLedger group, one of them is the leader.
     fn await_all(&mut self) {
         let (brokers, needs_leader) = (self.brokers, self.launcher.plan.group == Group::Dledger);
         let is_complete =
@@ -200,35 +202,35 @@ impl Deployment {
         await_brokers(&self.namesrv, is_complete, &mut self.servers);
     }
 
-    /// As `mqcontainer bench --server-pid` takes them.
+    /// Returns the brokers' process ids in the format of `mqcontainer bench --server-pid`.
     pub fn pids(&self) -> String {
         let pids: Vec<String> = self.servers.iter().map(|server| server.pid().to_string()).collect();
         pids.join(",")
     }
 
-    /// For whatever belongs to this deployment; it is removed with it.
+    /// Returns the directory for this deployment's files. It is removed when the deployment is dropped.
     pub fn directory(&self) -> &Path {
         &self.launcher.directory
     }
 
-    /// All broker processes together.
+    /// Returns the total resource use of all broker processes.
     pub fn usage(&self) -> Usage {
         self.servers.iter().map(Process::usage).fold(Usage::default(), Usage::plus)
     }
 
-    /// What all broker processes need together, in MiB: pages that they share count once (PSS).
+    /// Returns the total memory of all broker processes in MiB, counting shared pages once (PSS).
     #[expect(clippy::cast_precision_loss, reason = "shown with three digits")]
     pub fn memory_mib(&self) -> f64 {
         let bytes = self.servers.iter().map(|server| Usage::proportional_bytes(server.pid()).unwrap()).sum::<u64>();
         bytes as f64 / 1_048_576.0
     }
 
-    /// Syncs of commit logs since the start; `None` of servers that do not count them.
+    /// Returns the number of commit log fsyncs since startup, or `None` if the servers do not export that metric.
     pub fn syncs(&self) -> Option<f64> {
         self.sum("mqcontainer_log_syncs_total", "")
     }
 
-    /// For how long the brokers' own tasks were busy.
+    /// Returns the total time that the brokers' actors have spent processing turns (batches of events).
     pub fn turn_seconds(&self) -> Option<f64> {
         self.sum("mqcontainer_stage_seconds_sum", "stage=\"turn\"")
     }
@@ -243,13 +245,13 @@ impl Deployment {
         conf.lines().find_map(|line| line.strip_prefix("listenPort=")?.parse().ok()).unwrap()
     }
 
-    /// The pages of metrics of all broker processes; empty when none answers.
+    /// Returns the concatenated `/metrics` responses of all broker processes, which is empty if none responds.
     pub fn metrics(&self, is_gzip: bool) -> Vec<u8> {
         let responses = self.servers.iter().filter_map(|server| scrape::fetch_metrics(server.http()?, is_gzip));
         responses.flatten().collect()
     }
 
-    /// Without any client.
+    /// Measures resource use over `time`. No client should be running.
     pub fn idle(&self, time: Duration) -> Idle {
         std::thread::sleep(Duration::from_secs(1));
         let before = self.usage();
@@ -259,19 +261,20 @@ impl Deployment {
         Idle { memory_mib: self.memory_mib(), threads: after.threads, cpu_percent: 100.0 * cpu / time.as_secs_f64() }
     }
 
-    /// While others are measured.
+    /// Suspends all processes, so that they use no CPU while another deployment is measured.
     pub fn pause(&self) {
         self.servers.iter().chain(&self.namesrv_process).for_each(Process::pause);
     }
 
-    /// Returns when the brokers are known to their NameServer, which may have dropped those it did not hear of.
+    /// Resumes all processes and waits until the brokers are registered. The NameServer may have expired them during
+    /// the pause.
     pub fn resume(&mut self) {
         self.namesrv_process.iter().chain(&self.servers).for_each(Process::resume);
         self.await_all();
     }
 
-    /// Gives the disk space of full commit log files back, and with it their unwritten pages, so that a long run neither
-    /// fills the disk nor measures the writing of what an earlier load left. The brokers do not notice until they read there.
+    /// Frees the disk space and dirty pages of full commit log files, so that a long run neither fills the disk nor
+    /// measures the writeback of an earlier load. The brokers do not notice unless they read those files.
     pub fn discard_full_files(&self) {
         for conf in &self.confs {
             let mut files = files_in(&store(conf).join("commitlog"));
@@ -283,10 +286,10 @@ impl Deployment {
         }
     }
 
-    /// Writes all stores to disk and drops them from the page cache. Pages that a process has mapped stay, so the brokers must
-    /// not run.
+    /// Fsyncs all stores and evicts them from the page cache. The brokers must be stopped, because mapped pages cannot
+    /// be evicted.
     pub fn drop_page_cache(&self) {
-        assert!(self.servers.is_empty(), "stop the brokers before");
+        assert!(self.servers.is_empty(), "the brokers must be stopped first");
         for conf in &self.confs {
             for dir in dir_tree(&store(conf)) {
                 for path in files_in(&dir) {
@@ -298,7 +301,7 @@ impl Deployment {
         }
     }
 
-    /// Ends the brokers as an operator does; returns how long the last one took.
+    /// Shuts the brokers down gracefully and returns how long the slowest one took.
     pub fn stop_brokers(&mut self) -> Duration {
         let started_at = Instant::now();
         self.servers.iter().for_each(Process::request_stop);
@@ -307,13 +310,13 @@ impl Deployment {
         started_at.elapsed()
     }
 
-    /// Ends the brokers as a crash does.
+    /// Kills the brokers to simulate a crash.
     pub fn kill_brokers(&mut self) {
         self.servers.iter_mut().for_each(Process::kill);
         self.servers.clear();
     }
 
-    /// Ends everything; returns how long the last broker took.
+    /// Stops the brokers and the NameServer, and returns how long the slowest broker took.
     pub fn stop(&mut self) -> Duration {
         let elapsed = self.stop_brokers();
         if let Some(process) = &mut self.namesrv_process {
@@ -332,20 +335,20 @@ impl Drop for Deployment {
     }
 }
 
-/// A broker's configuration file stands beside its store.
+/// Returns a broker's store directory, which is next to its configuration file.
 fn store(conf: &Path) -> PathBuf {
     let name = conf.file_stem().unwrap().to_str().unwrap();
     conf.with_file_name(format!("store-{name}"))
 }
 
-/// The folder and all below it; none if it does not exist.
+/// Returns `dir` and all directories below it, or an empty list if it does not exist.
 fn dir_tree(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let subdirs = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir());
     subdirs.flat_map(|path| dir_tree(&path)).chain([dir.to_owned()]).collect()
 }
 
-/// Sorted by name, which for commit logs is by age.
+/// Returns the files in `dir` sorted by name, which puts the oldest commit log file first.
 fn files_in(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file()).collect();
@@ -353,7 +356,7 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// A hole up to `kept` bytes before the end.
+/// Deallocates all of the file except its last `kept` bytes.
 fn punch_hole(path: &Path, kept: u64) {
     use rustix::fs::FallocateFlags;
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
@@ -370,7 +373,7 @@ struct Launcher {
 }
 
 impl Launcher {
-    /// A stock Java file that both implementations read; everything it does not say has Java's default.
+    /// Writes a broker `.conf` file that both implementations read. Keys that it omits have Java's defaults.
     fn conf(&self, index: usize, ports: &[u16], namesrv: &str, lines: &str) -> PathBuf {
         let file = format!("broker-{index}.conf");
         let (number, id) = if self.plan.group == Group::Masters { (index, 0) } else { (0, index) };
@@ -410,7 +413,7 @@ impl Launcher {
         self.directory.join("records")
     }
 
-    /// This very program, which holds the floor too.
+    /// Starts the baseline server, which is a subcommand of the running benchmark binary.
     fn start_baseline(&self, address: &str) -> Process {
         let mut command = Command::new(std::env::current_exe().unwrap());
         let port = address.rsplit(':').next().unwrap();
@@ -434,7 +437,7 @@ impl Launcher {
     fn java(&self, name: &str, class: &str, conf: &Path) -> Process {
         let home = self.directory.join(format!("{name}-home"));
         fs::create_dir_all(&home).unwrap();
-        let class_path = self.plan.java.as_deref().expect("a class path");
+        let class_path = self.plan.java.as_deref().expect("a Java deployment needs a class path");
         Process::start(name, &self.directory, deployment::java(class_path, class, conf, &home))
     }
 
@@ -445,7 +448,8 @@ impl Launcher {
     }
 }
 
-/// Members speak to each other at the port above the one for clients, which a broker without slaves does not need.
+/// Returns a member's DLedger configuration. Members communicate on the client port plus one, which is free because
+/// they have no slaves.
 fn dledger_conf(index: usize, ports: &[u16]) -> String {
     let peers: Vec<String> =
         ports.iter().enumerate().map(|(id, port)| format!("n{id}-127.0.0.1:{}", port + 1)).collect();
@@ -453,21 +457,24 @@ fn dledger_conf(index: usize, ports: &[u16]) -> String {
     format!("enableDLegerCommitLog=true\ndLegerGroup=broker-0\ndLegerPeers={peers}\ndLegerSelfId=n{index}\n")
 }
 
-/// Asks the NameServer (106) until it answers with the brokers wanted.
+/// Polls the NameServer with GET_BROKER_CLUSTER_INFO (106) until the registered brokers satisfy `condition`.
 fn await_brokers(namesrv: &str, condition: impl Fn(&ClusterInfo) -> bool, processes: &mut [Process]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let deadline = Instant::now() + READY_TIMEOUT;
     runtime.block_on(async {
         let tasks = Tasks::new();
         loop {
-            // A client of its own each time: one that failed to connect waits before it tries again.
+            // Use a new client for each attempt, because a client backs off after a failed connection.
             let transport = Transport::new(Limits::default());
             let client = Client::new(&"bench".into(), &transport, Arc::new(SystemClock::new()), &tasks.child(), None);
             if registered(&client, namesrv).await.as_ref().is_some_and(&condition) {
                 break;
             }
             processes.iter_mut().for_each(Process::assert_running);
-            assert!(Instant::now() < deadline, "not the brokers wanted at {namesrv} within {READY_TIMEOUT:?}");
+            assert!(
+                Instant::now() < deadline,
+                "the NameServer at {namesrv} did not list the expected brokers within {READY_TIMEOUT:?}"
+            );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         tasks.cancel();

@@ -1,4 +1,5 @@
-//! Sends that were encoded beforehand: a generator that makes each one needs more CPU than the broker, and would not saturate it on the same machine.
+//! Load generator that sends pre-encoded requests. Encoding each request would take more CPU than the broker needs to
+//! handle it, so a broker on the same machine would never be saturated.
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
@@ -11,14 +12,14 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::frame;
 
 const CONNECTIONS: usize = 16;
-/// Messages that each has in flight.
+/// Messages in flight on each connection.
 const WINDOW: usize = 64;
 const QUEUES: usize = 4;
 const BODY: [u8; 1024] = [b'x'; 1024];
-/// As the Java client sends them.
+/// Message properties as the Java client sends them.
 const PROPERTIES: &str = "UNIQ_KEY\u{1}7F00000100002A139A5B1B2C3D4E0001\u{2}WAIT\u{1}true\u{2}TAGS\u{1}tag\u{2}";
 
-/// Sends for so long, alone or in batches of that many; how many messages were stored.
+/// Sends for `duration`, singly or in batches of `batch` messages, and returns how many messages were stored.
 pub fn run(port: u16, topic: &str, batch: Option<usize>, duration: Duration) -> f64 {
     let requests = WINDOW / batch.unwrap_or(1);
     let connect = |number: usize| {

@@ -1,4 +1,4 @@
-//! One run of `mqcontainer bench` as a process of its own, and what it measured.
+//! Runner for `mqcontainer bench` as a child process, and parser of its results.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::deployment::Deployment;
 
-/// What one load measured.
+/// Results of one load generator run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Load {
     pub messages: f64,
@@ -25,8 +25,8 @@ pub struct Load {
     pub generator_cores: f64,
 }
 
-/// Load on Java's brokers until the CPU of a message stands still, after a million messages at least: their code is compiled while they run.
-/// Saturated, because that compiles most in the least time.
+/// Warms up the JIT compiler of Java brokers: sends at least a million messages, and continues until the CPU time per
+/// message is stable. The load is saturating because that triggers compilation fastest.
 pub fn until_steady(program: &Path, deployment: &Deployment, topic: &str) {
     let (namesrv, pids) = (&deployment.namesrv, deployment.pids());
     let options = ["send", "--mode", "async", "--warmup", "steady", "--duration", "100ms", "--size", "1KiB"];
@@ -35,14 +35,14 @@ pub fn until_steady(program: &Path, deployment: &Deployment, topic: &str) {
     deployment.discard_full_files();
 }
 
-/// A run that goes on.
+/// A running `mqcontainer bench` process.
 pub struct Generator {
     child: Child,
     json: PathBuf,
 }
 
 impl Generator {
-    /// `mqcontainer bench` with these arguments; its result goes through a file in `directory`, named after `name`.
+    /// Starts `mqcontainer bench` with `arguments`. It writes its results to `<name>.json` in `directory`.
     pub fn start<S: AsRef<OsStr>>(program: &Path, directory: &Path, name: &str, arguments: &[S]) -> Generator {
         let json = directory.join(format!("{name}.json"));
         let mut command = Command::new(program);
@@ -52,7 +52,7 @@ impl Generator {
         Generator { child, json }
     }
 
-    /// Waits for its end; `None` when it failed, after showing why.
+    /// Waits for the process and returns its results. If it failed, prints its error output and returns `None`.
     pub fn load(self) -> Option<Load> {
         let output = self.child.wait_with_output().unwrap();
         if !output.status.success() {
@@ -77,7 +77,7 @@ impl Generator {
     }
 }
 
-/// As `mqcontainer bench` takes times.
+/// Formats `seconds` as a duration argument of `mqcontainer bench`.
 pub fn millis(seconds: f64) -> String {
     format!("{:.0}ms", seconds * 1000.0)
 }

@@ -1,16 +1,16 @@
-//! Where and when something was measured.
+//! Description of the machine and conditions of a measurement.
 
 use std::fs;
 use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 
-/// The machine, the source and the time.
+/// Hardware, source revision and date of a measurement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Machine {
-    /// Of the measurement's end, UTC.
+    /// Time at which this description was captured, in UTC.
     pub date: String,
-    /// Commit, with "-dirty" when files were changed.
+    /// Git commit, with "-dirty" appended if there were uncommitted changes.
     pub revision: String,
     pub cpu: String,
     pub cores: usize,
@@ -32,14 +32,15 @@ impl Machine {
         }
     }
 
-    /// One line under tables and pictures.
+    /// Returns the one-line caption for tables and charts.
     pub fn line(&self) -> String {
         let Machine { date, revision, cpu, cores, kernel } = self;
         format!("{cpu}, {cores} cores, Linux {kernel}, revision {revision}, {date}")
     }
 }
 
-/// How this bench was called, without folders: they are somebody's own.
+/// Returns the command line of this benchmark. Directories are stripped from paths because they are specific to the
+/// user.
 pub fn command(bench: &str) -> String {
     let arguments = std::env::args().skip(1).filter(|argument| argument != "--bench").map(|argument| {
         let file = argument.rsplit('/').next().unwrap_or_default();
@@ -55,13 +56,14 @@ fn output(program: &str, arguments: &[&str]) -> String {
     output.map_or_else(|_| "unknown".into(), |output| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Of the last minute, to judge how much else was going on.
+/// Returns the one-minute load average, which shows how busy the machine was otherwise.
 pub fn load_average() -> f64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap();
     text.split(' ').next().unwrap().parse().unwrap()
 }
 
-/// Runs `work`, and says how many percent of the processors' time the host of a virtual machine has kept from it meanwhile.
+/// Runs `work` and also returns the steal time: the percentage of CPU time that the hypervisor withheld from this
+/// virtual machine meanwhile.
 pub fn with_steal<T>(work: impl FnOnce() -> T) -> (T, f64) {
     let ticks = || {
         let text = fs::read_to_string("/proc/stat").unwrap();

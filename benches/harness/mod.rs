@@ -1,16 +1,17 @@
-//! What the benches share: processes, deployments of brokers, load on them, pictures.
+//! Shared code of the benchmarks: processes, broker deployments, load generation and charts.
 //!
 //! ```text
-//! deployment: NameServer + brokers, ours or Java's --process--> /proc
+//! deployment: NameServer + brokers (mqcontainer or Java) --process--> /proc
 //!      ^
 //! replicated: a master with its slaves or a DLedger group, and sends to them
 //!      ^
-//! generator: one run of `mqcontainer bench send|consume` -> figures of it and of the servers' CPU
-//! scrape: what our servers count themselves, from /metrics
-//! figures, table, machine, chart: what came out, where, and drawn
+//! generator: one run of `mqcontainer bench send|consume` -> its results and the servers' CPU time
+//! flood: pre-encoded sends that saturate a broker
+//! scrape: mqcontainer's own metrics, from /metrics
+//! output, table, machine, chart: result files, medians, machine description, charts
 //! ```
 
-#![allow(dead_code, reason = "each bench uses its part")]
+#![allow(dead_code, reason = "each bench uses only part of the harness")]
 
 pub use mqcontainer::bench::chart;
 

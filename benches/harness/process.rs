@@ -1,4 +1,4 @@
-//! Processes of a deployment: one that ends ends the bench, with what it said.
+//! Child processes of a deployment. If one exits unexpectedly, the benchmark panics with its output.
 
 use std::fs;
 use std::path::Path;
@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use mqcontainer::env::{ChildProcess, Usage, claim_port};
 
-/// A child that does not outlive its owner.
+/// A child process that is killed when dropped.
 pub struct Process {
     program: ChildProcess,
     name: String,
-    /// Of its `/metrics`, if it has them.
+    /// Address of its `/metrics` endpoint, if it has one.
     http: Option<String>,
 }
 
@@ -37,12 +37,12 @@ impl Process {
         self.program.pid()
     }
 
-    /// Ends the bench with the process's log when the process has ended.
+    /// Panics with the process's log if the process has exited.
     pub fn assert_running(&mut self) {
-        assert!(!self.program.has_exited(), "{} has ended\n{}", self.name, self.program.output());
+        assert!(!self.program.has_exited(), "{} exited unexpectedly\n{}", self.name, self.program.output());
     }
 
-    /// Takes no CPU until it is resumed; what clients send waits in its sockets.
+    /// Suspends the process until it is resumed. Client requests wait in its sockets meanwhile.
     pub fn pause(&self) {
         self.program.pause();
     }
@@ -51,7 +51,7 @@ impl Process {
         self.program.resume();
     }
 
-    /// Ends it as a crash does.
+    /// Kills the process to simulate a crash.
     pub fn kill(&mut self) {
         self.program.kill();
     }
@@ -60,12 +60,13 @@ impl Process {
         self.program.terminate();
     }
 
-    /// Kills it when it takes too long, so that a time to stop is this limit at most.
+    /// Waits for the process to exit and kills it after `STOP_TIMEOUT`, which therefore caps any measured shutdown
+    /// time.
     pub fn wait(&mut self) {
         let deadline = Instant::now() + STOP_TIMEOUT;
         while !self.program.has_exited() {
             if Instant::now() >= deadline {
-                eprintln!("{} does not stop within {STOP_TIMEOUT:?} and is killed", self.name);
+                eprintln!("{} did not stop within {STOP_TIMEOUT:?}; killing it", self.name);
                 self.program.kill();
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -77,23 +78,24 @@ impl Process {
     }
 }
 
-/// A free port with its neighbours two below and one above, which a broker takes too.
+/// Returns a free port `p` for which `p - 2` and `p + 1` are free too, since a broker also binds those.
 pub fn free_port() -> u16 {
     claim_port(&[-2, 0, 1]).unwrap()
 }
 
-/// The class path of stock servers and the load program, built by Maven.
+/// Builds benches/java with Maven and returns the class path of the Java servers and load programs.
 pub fn java_class_path() -> String {
     class_path_of("benches/java", "bench-java")
 }
 
-/// The same of the Maven project in this folder of the package, built in that one of the target directory.
+/// Builds the Maven project in `source` (relative to the package) into `build` (inside the target directory) and
+/// returns its class path.
 pub fn class_path_of(source: &str, build: &str) -> String {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(source);
     let build = Path::new(env!("CARGO_TARGET_TMPDIR")).join(build);
     let mut mvn = Command::new("mvn");
     mvn.args(["-B", "-q", "process-classes"]).arg(format!("-Dbench.build={}", build.display())).current_dir(source);
-    let output = mvn.output().expect("Java's servers need mvn");
+    let output = mvn.output().expect("mvn is required to build the Java servers");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     let jars = fs::read_to_string(build.join("classpath")).unwrap();
     format!("{}:{}", build.join("classes").display(), jars.trim())

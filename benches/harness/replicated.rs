@@ -1,4 +1,4 @@
-//! Brokers that hold the same log, and load on them: a master with its slaves, or a DLedger group.
+//! Replicated deployments (a master with its slaves, or a DLedger group) and the loads sent to them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use mqcontainer::remoting::{Client, Limits, Transport};
 use super::deployment::{Deployment, Group, Kind, Plan};
 use super::generator::{self, Generator, Load, millis};
 
-/// A Java slave that found no master at once tries again after 5 s.
+/// Generous, because a Java slave that does not find its master at once only retries after 5 s.
 const SLAVE_CONNECT_TIMEOUT: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What the benches of replication let one choose.
+/// Command-line options shared by the replication benchmarks.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Settings {
     /// Runs of each deployment; medians are reported
@@ -30,16 +30,16 @@ pub struct Settings {
     /// Measured seconds of each load
     #[arg(long, default_value_t = 5.0)]
     pub seconds: f64,
-    /// Seconds of load before that
+    /// Seconds of warm-up load before each measurement
     #[arg(long, default_value_t = 2.0)]
     warmup: f64,
     /// Sends in flight on each of the 16 connections of the saturated load
     #[arg(long, default_value_t = 64)]
     inflight: u32,
-    /// One short round into target/
+    /// Run one short round and write the results to target/
     #[arg(long)]
     pub quick: bool,
-    /// Without Java's brokers
+    /// Skip the Java brokers
     #[arg(long)]
     pub no_java: bool,
     /// The server to measure instead of this build's
@@ -48,8 +48,8 @@ pub struct Settings {
     /// The load generator to use instead of this build's
     #[arg(long, value_name = "FILE")]
     generator: Option<PathBuf>,
-    /// Where the page and bench/ go: docs/benchmarks/, of --quick a folder in target/
-    #[arg(long, value_name = "FOLDER")]
+    /// Output directory for the report and bench/ (default: docs/benchmarks/, or a directory in target/ with --quick)
+    #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Set by cargo bench
     #[arg(long, hide = true)]
@@ -57,7 +57,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// As given, or one short round.
+    /// Reduces the settings to one short round if `--quick` is set.
     pub fn with_quick_overrides(self) -> Settings {
         if !self.quick {
             return self;
@@ -65,40 +65,41 @@ impl Settings {
         Settings { rounds: 1, seconds: 1.0, warmup: 0.5, ..self }
     }
 
-    /// The folder of what the bench of this name writes.
+    /// Returns the output directory of the benchmark named `bench`.
     pub fn out(&self, bench: &str) -> PathBuf {
         let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/benchmarks");
         let default = if self.quick { Path::new(env!("CARGO_TARGET_TMPDIR")).join(bench) } else { docs };
         self.out.clone().unwrap_or(default)
     }
 
-    /// How long brokers are looked at without load.
+    /// Returns how long idle resource use is measured.
     pub fn idle(&self) -> Duration {
         Duration::from_secs(if self.quick { 1 } else { 3 })
     }
 }
 
-/// 1 KiB sends over 16 connections.
+/// Workload of 1 KiB sends over 16 connections.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Work {
-    /// Open loop, so many a second.
+    /// Open loop at this many messages per second.
     Rate(f64),
-    /// One in flight on each connection.
+    /// One send in flight on each connection.
     Sync,
-    /// As many as `--inflight` on each.
+    /// `--inflight` sends in flight on each connection.
     Saturated,
 }
 
-/// Running brokers that hold the same log.
+/// Running brokers that replicate one commit log.
 pub struct Replicated<'a> {
     pub deployment: Deployment,
     settings: &'a Settings,
 }
 
 impl<'a> Replicated<'a> {
-    /// A master that acknowledges what two have, itself one of them. Returns when all its slaves are linked to it.
+    /// Starts a master and its slaves with `inSyncReplicas=2` (the master counts as one), and waits until all slaves
+    /// are connected.
     pub fn master(settings: &'a Settings, kind: Kind, role: &str, slaves: usize, java: Option<&str>) -> Replicated<'a> {
-        // Without brokerIP2 a slave would look for its master at the machine's own address.
+        // Without brokerIP2, a slave would connect to its master at the machine's external address.
         let all = format!("brokerIP2=127.0.0.1\ntotalReplicas={}\ninSyncReplicas=2\n", slaves + 1);
         let plan = settings.plan(kind, Group::Replicas, slaves + 1, all, java);
         let deployment = Deployment::start_each(&plan, |id| {
@@ -109,13 +110,13 @@ impl<'a> Replicated<'a> {
         Replicated { deployment, settings }
     }
 
-    /// A DLedger group that has elected its leader.
+    /// Starts a DLedger group and waits until it has elected a leader.
     pub fn dledger(settings: &'a Settings, kind: Kind, members: usize, java: Option<&str>) -> Replicated<'a> {
         let deployment = Deployment::start(&settings.plan(kind, Group::Dledger, members, String::new(), java));
         Replicated { deployment, settings }
     }
 
-    /// Java's code is interpreted at first.
+    /// Warms up Java brokers, whose code is interpreted until the JIT compiler has run.
     pub fn warm_up(&mut self) {
         if self.deployment.kind.is_java() && !self.settings.quick {
             generator::until_steady(&self.settings.generator(), &self.deployment, "replication");
@@ -145,7 +146,9 @@ impl<'a> Replicated<'a> {
             Work::Saturated => &["--mode", "async", "--inflight", &number],
         };
         let options = [&shared[..], &measured, workload_options].concat();
-        Generator::start(&program, self.deployment.directory(), "load", &options).load().expect("a load that works")
+        Generator::start(&program, self.deployment.directory(), "load", &options)
+            .load()
+            .expect("the load generator failed")
     }
 }
 
@@ -167,7 +170,8 @@ impl Settings {
     }
 }
 
-/// Asks the NameServer who the master is, and the master (907) until so many slaves are linked to it.
+/// Looks up the master at the NameServer and polls it with GET_BROKER_HA_STATUS (907) until `slaves` slaves are
+/// connected.
 fn await_slaves(namesrv: &str, slaves: usize) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let deadline = Instant::now() + SLAVE_CONNECT_TIMEOUT;
@@ -176,7 +180,7 @@ fn await_slaves(namesrv: &str, slaves: usize) {
         let transport = Transport::new(Limits::default());
         let client = Client::new(&"bench".into(), &transport, Arc::new(SystemClock::new()), &tasks, None);
         while connected_slaves(&client, namesrv).await.unwrap_or_default() < slaves {
-            assert!(Instant::now() < deadline, "not {slaves} slaves follow within {SLAVE_CONNECT_TIMEOUT:?}");
+            assert!(Instant::now() < deadline, "fewer than {slaves} slaves connected within {SLAVE_CONNECT_TIMEOUT:?}");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         tasks.cancel();

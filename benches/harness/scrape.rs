@@ -1,9 +1,10 @@
-//! Numbers that our servers count themselves: one scrape of `/metrics`.
+//! Minimal client for mqcontainer's `/metrics` endpoint.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// The answer with its head, the page packed as Prometheus wants it or as text; `None` when nobody answers.
+/// Returns the raw HTTP response including headers, or `None` if the server does not respond. With `is_gzip`, requests
+/// a compressed body as Prometheus does.
 pub fn fetch_metrics(address: &str, is_gzip: bool) -> Option<Vec<u8>> {
     let mut stream = TcpStream::connect(address).ok()?;
     let encoding = if is_gzip { "Accept-Encoding: gzip\r\n" } else { "" };
@@ -13,7 +14,7 @@ pub fn fetch_metrics(address: &str, is_gzip: bool) -> Option<Vec<u8>> {
     Some(response)
 }
 
-/// Sum of all series of a name that hold a label; `None` when nobody answers.
+/// Returns the sum of all series of metric `name` that contain `label`, or `None` if the server does not respond.
 pub fn sum(address: &str, name: &str, label: &str) -> Option<f64> {
     let text = String::from_utf8(fetch_metrics(address, false)?).ok()?;
     let series = text.lines().filter(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));

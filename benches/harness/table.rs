@@ -1,4 +1,4 @@
-//! Medians over the rounds: a line for each figure, a column for each deployment.
+//! Results table: medians over the rounds, with a row per metric and a column per deployment.
 
 use std::fmt::Write as _;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::chart::BarPanel;
 use super::output::{format_number, median};
 
-/// One figure: medians, one for each deployment; `None` where it was not measured.
+/// Medians of one metric, one per deployment. An entry is `None` if it was not measured.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
     pub name: &'static str,
@@ -15,21 +15,21 @@ pub struct Row {
     pub medians: Vec<Option<f64>>,
 }
 
-/// A figure of this name is the sum of all rounds: the middle of three hides the one that failed.
+/// Name of the failure count. It is summed over all rounds, because a median would hide a single failing round.
 pub const FAILED: &str = "sends not answered SEND_OK, all rounds";
 
-/// All figures of all deployments.
+/// All metrics of all deployments.
 #[derive(Clone, Debug, Serialize)]
 pub struct Table<Column> {
     pub deployments: Vec<Column>,
     pub medians: Vec<Row>,
 }
 
-/// A figure's name, its unit, and where a sample has it.
+/// A metric's name, its unit, and a function that extracts it from a sample.
 pub type MetricSpec<Sample, Value> = (&'static str, &'static str, fn(&Sample) -> Value);
 
 impl<Column: Copy + PartialEq> Table<Column> {
-    /// Without figures that nobody has.
+    /// Builds the table, omitting metrics that were not measured for any deployment.
     pub fn new<Sample, Value: Into<Option<f64>>>(
         deployments: &[Column],
         samples: &[Sample],
@@ -47,18 +47,18 @@ impl<Column: Copy + PartialEq> Table<Column> {
         Table { deployments: deployments.to_vec(), medians: rows.collect() }
     }
 
-    /// One figure of one deployment.
+    /// Returns the median of one metric for one deployment.
     pub fn median(&self, name: &str, column: Column) -> Option<f64> {
         let row = self.medians.iter().find(|row| row.name == name)?;
         row.medians[self.deployments.iter().position(|deployed| *deployed == column)?]
     }
 
-    /// One deployment's figure as a multiple of another's.
+    /// Returns one deployment's median as a multiple of another's.
     pub fn ratio(&self, name: &str, numerator: Column, denominator: Column) -> Option<f64> {
         Some(self.median(name, numerator)? / self.median(name, denominator)?)
     }
 
-    /// For a picture: figures by name, and whether less or more of each is better.
+    /// Returns chart panels for `wanted`, which pairs each metric name with whether less or more is better.
     pub fn panels(&self, wanted: &[(&str, &'static str)]) -> Vec<BarPanel> {
         let panel = |(name, better): &(&str, &'static str)| {
             let row = self.medians.iter().find(|row| row.name == *name)?;
@@ -67,7 +67,7 @@ impl<Column: Copy + PartialEq> Table<Column> {
         wanted.iter().filter_map(panel).collect()
     }
 
-    /// For a page, with the ratio of two columns at the end if wanted.
+    /// Renders the table as Markdown. If `ratio` is given, a last column shows the ratio of those two columns.
     pub fn markdown(&self, column_title: impl Fn(Column) -> String, ratio: Option<(Column, Column)>) -> String {
         let mut names: Vec<String> = self.deployments.iter().map(|column| column_title(*column)).collect();
         names

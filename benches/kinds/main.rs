@@ -1,16 +1,19 @@
-//! What the other kinds of messages cost a broker, beside Java's: the stock client loads one of them while the other is paused.
+//! Benchmark of transactional, POP and timer messages. The stock Java client loads mqcontainer and the Java broker
+//! alternately, while the other is paused.
 //!
 //! ```text
-//! for each load:  both brokers start -> each is warmed -> rounds in turns -> medians of the server's CPU for one piece of work
+//! for each load:  start both brokers -> warm up -> alternating rounds -> median server CPU time per operation
 //! ```
 //!
-//!     cargo bench --bench kinds                    all loads (needs java and mvn), about 5 minutes each
-//!     cargo bench --bench kinds -- transaction     one of them
+//! ```text
+//! cargo bench --bench kinds                    all loads (needs java and mvn), about 5 minutes each
+//! cargo bench --bench kinds -- transaction     one load
+//! ```
 //!
-//! CPU is the broker's user and system time from /proc, NameServer left out.
+//! CPU is the broker's user and system time from /proc. It excludes the NameServer.
 
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot continue panics")]
 
 #[path = "../harness/mod.rs"]
 mod harness;
@@ -27,42 +30,44 @@ use harness::deployment::{Deployment, Group, Kind, Plan};
 use harness::machine::{self, Machine};
 use harness::output::{format_number, median};
 
-/// Work that a program of benches/java does: `class namesrv warmupSeconds seconds`, which prints "begin", and "end" with the pieces since.
+/// A load program in benches/java, run as `class namesrv warmupSeconds seconds`. It prints "begin" when measurement
+/// starts, then "end" with the number of operations since.
 struct Load {
     name: &'static str,
     class: &'static str,
-    /// Lines for the broker.
+    /// Extra lines for the broker's configuration.
     conf: &'static str,
 }
 
 const LOADS: &[Load] = &[
-    // A half message of 1 KiB and its commit.
+    // One operation is a half message of 1 KiB and its commit.
     Load { name: "transaction", class: "Commit", conf: "" },
-    // A message of 1 KiB that is sent in a batch, popped by the push consumer and acknowledged by itself.
+    // One operation is a 1 KiB message that is sent in a batch, popped by the push consumer and acknowledged
+    // individually.
     Load { name: "pop", class: "PopAck", conf: "defaultMessageRequestMode=POP" },
 ];
 
-/// Of each round, for the client's own compiler.
+/// Warm-up in each round for the client's own JIT compiler.
 const CLIENT_WARM_UP_SECONDS: u32 = 5;
 
-/// What the other kinds of messages cost a broker
+/// Measures the broker's cost of transactional, POP and timer messages
 #[derive(Parser)]
 struct Arguments {
-    /// Names of loads; none means all
+    /// Loads to run (default: all)
     loads: Vec<String>,
-    /// Turns of each broker; many short ones, as the speed of a virtual machine changes by the minute
+    /// Rounds per broker; use many short ones, because a virtual machine's speed varies from minute to minute
     #[arg(long, default_value_t = 9)]
     rounds: usize,
-    /// Measured seconds of a turn
+    /// Measured seconds per round
     #[arg(long, default_value_t = 6)]
     seconds: u32,
     /// Seconds of load before Java's broker is measured
     #[arg(long, default_value_t = 90)]
     warm_up: u32,
-    /// Timers that wait in the load `timers`
+    /// Number of pending timer messages in the `timers` load
     #[arg(long, default_value_t = 10_000_000)]
     waiting: u32,
-    /// Our program
+    /// The mqcontainer binary to measure
     #[arg(long, default_value = env!("CARGO_BIN_EXE_mqcontainer"))]
     server: PathBuf,
     /// Passed by cargo
@@ -122,7 +127,7 @@ fn compare(arguments: &Arguments, load: &Load, java: &str) {
     );
 }
 
-/// One run of a load: the server's CPU for each piece of work.
+/// Runs a load once and returns the server's CPU time per operation in microseconds.
 fn cpu_micros(deployment: &Deployment, load: &Load, java: &str, seconds: u32) -> f64 {
     let mut client = Command::new("java")
         .args(["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", java])
@@ -140,7 +145,7 @@ fn cpu_micros(deployment: &Deployment, load: &Load, java: &str, seconds: u32) ->
         }
     }
     assert!(client.wait().unwrap().success(), "{} has failed", load.class);
-    let (cpu, operations) = result.expect("the load says how much it has done");
+    let (cpu, operations) = result.expect("the load program did not print its operation count");
     let micros = cpu.as_secs_f64() * 1e6 / operations;
     eprintln!(
         "{}, {}: {} a second, {} us",

@@ -1,5 +1,6 @@
-//! What timers cost while they wait: a broker with millions of them, spread over three days, beside one with as many ordinary messages. Then how late
-//! others come among those, alone and during a burst.
+//! Benchmark of pending timer messages. It compares a broker that holds millions of them, due over three days, with one
+//! that holds as many ordinary messages. It then measures how late additional timers are delivered, both alone and
+//! during a burst.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,11 +16,11 @@ use mqcontainer::protocol::{frame, json};
 use crate::harness::deployment::Deployment;
 use crate::harness::output::format_number;
 
-/// The timers that wait are due in each of these seconds.
+/// Delays of the pending timer messages. Every second in this range is used.
 const DELAY_SECONDS: std::ops::Range<u32> = 3_600..259_200;
-/// A prime: neighbours in the log are far apart in time.
+/// Step between the delays of consecutive messages. It is prime, and makes neighbours in the commit log due far apart.
 const STRIDE: u32 = 7_919;
-/// One send in so many is waited for.
+/// Number of one-way sends between two synchronous sends, which provide backpressure.
 const WINDOW: usize = 500;
 const IDLE_TIME: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -41,7 +42,7 @@ fn load(deployment: &mut Deployment, name: &str, count: u32, (stored_in, propert
     let mut broker = Connection::to_broker(deployment);
     broker.send_all(frames.iter().cycle().take(count as usize));
     assert_eq!(broker.max_offset(stored_in), count);
-    // It comes when all before it are in the wheel.
+    // The probe is delivered only after all earlier timer messages are in the timer wheel.
     broker.probe(100);
     let (micros, loaded) = (deployment.usage().cpu.as_secs_f64() * 1e6 / f64::from(count), deployment.memory_mib());
     println!("{count} {name}: {} us of server CPU each, then {} MiB", format_number(micros), format_number(loaded));
@@ -50,7 +51,8 @@ fn load(deployment: &mut Deployment, name: &str, count: u32, (stored_in, propert
     let (late, _) = Connection::to_broker(deployment).probe(100);
     let (cpu, idle) = (deployment.usage().cpu, deployment.idle(IDLE_TIME));
     println!(
-        "  started again: serves after {:.2?}, first timer {late} ms late, {cpu:.2?} of CPU until then; idle {} MiB, {} % of a core",
+        "  started again: serves after {:.2?}, first timer {late} ms late, {cpu:.2?} of CPU until then; idle {} \
+         MiB, {} % of a core",
         deployment.ready,
         format_number(idle.memory_mib),
         format_number(idle.cpu_percent)
@@ -60,7 +62,9 @@ fn load(deployment: &mut Deployment, name: &str, count: u32, (stored_in, propert
 fn burst(deployment: &Deployment, broker: &mut Connection, count: u32) {
     let due = (now() + 3_000 + i64::from(count) / 25) / 1_000 * 1_000;
     broker.send_all(std::iter::repeat_n(&oneway(send("burst", "TIMER_DELIVER_MS", due)), count as usize));
-    std::thread::sleep(Duration::from_millis(u64::try_from(due - now()).expect("the burst is sent before it is due")));
+    std::thread::sleep(Duration::from_millis(
+        u64::try_from(due - now()).expect("sending the burst did not finish before it was due"),
+    ));
     let (cpu, mut late, mut slowest, mut memory) = (deployment.usage().cpu, 0, Duration::ZERO, 0_f64);
     while broker.max_offset("burst") < count {
         let probed = broker.probe(100);
@@ -68,7 +72,8 @@ fn burst(deployment: &Deployment, broker: &mut Connection, count: u32) {
     }
     let micros = (deployment.usage().cpu - cpu).as_secs_f64() * 1e6 / f64::from(count);
     println!(
-        "{count} due at once came within {} ms, {} us each, {} MiB; meanwhile timers were at most {late} ms late, requests took at most {slowest:.0?}",
+        "{count} due at once came within {} ms, {} us each, {} MiB; meanwhile timers were at most {late} ms late, \
+         requests took at most {slowest:.0?}",
         now() - due,
         format_number(micros),
         format_number(memory)
@@ -85,7 +90,7 @@ fn command(code: i32, fields: &[(&str, &str)]) -> Command {
     command
 }
 
-/// A message of 16 bytes for queue 0.
+/// Builds a request that sends a 16-byte message to queue 0.
 fn send(topic: &str, property: &str, value: i64) -> Command {
     let properties = format!("{property}\u{1}{value}");
     let fields = [
@@ -106,7 +111,7 @@ fn oneway(command: Command) -> Bytes {
     frame::encode_to_bytes(&Command { flag: FLAG_ONEWAY, ..command })
 }
 
-/// A bare socket, to which frames are written that were made beforehand.
+/// A blocking connection that writes pre-encoded frames.
 struct Connection(TcpStream, BytesMut);
 
 impl Connection {
@@ -149,7 +154,8 @@ impl Connection {
         response.ext.get("offset").unwrap().parse().unwrap()
     }
 
-    /// Sends a timer and waits for it: by how many milliseconds it is late, and the slowest request meanwhile.
+    /// Sends a timer message and waits for its delivery. Returns how many milliseconds late it was, and the duration of
+    /// the slowest request meanwhile.
     fn probe(&mut self, delay: i64) -> (i64, Duration) {
         let (before, due, mut slowest) = (self.max_offset("probe"), now() + delay, Duration::ZERO);
         self.call(&send("probe", "TIMER_DELAY_MS", delay));
@@ -158,7 +164,7 @@ impl Connection {
             let is_delivered = self.max_offset("probe") > before;
             slowest = slowest.max(requested_at.elapsed());
             if is_delivered {
-                assert!(now() >= due, "a timer has come early");
+                assert!(now() >= due, "a timer message was delivered early");
                 return (now() - due, slowest);
             }
             std::thread::sleep(POLL_INTERVAL);

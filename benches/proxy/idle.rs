@@ -1,4 +1,5 @@
-//! Clients that do nothing: each a connection with a stream of telemetry, and of a consumer with a poll that waits.
+//! Memory cost of idle gRPC clients. Each has a connection with a telemetry stream, and a consumer also has a pending
+//! long poll.
 
 use std::path::Path;
 use std::task::{Context, Waker};
@@ -17,16 +18,17 @@ use tokio::task::JoinSet;
 use crate::server::Server;
 use crate::support::tls::TestCertificate;
 
-/// Each has a long header of its own. Together they use all of the server's read buffer and table of headers, as hours of short ones would.
+/// Heartbeats per client, each with a different long header. Together they fill the server's read buffer and HPACK
+/// table, as hours of ordinary heartbeats would.
 const HEARTBEATS: u32 = 12;
 
-/// Consumers of one group.
+/// Number of consumers per group.
 const GROUP_MEMBERS: u32 = 100;
 
-/// Clients that introduce themselves at a time.
+/// Maximum number of clients that perform their initial exchange concurrently.
 const STARTING_MAX: usize = 32;
 
-/// The server's resident memory.
+/// The server's resident memory before and after the idle clients connected.
 #[derive(Serialize)]
 pub struct Idle {
     pub clients: u32,
@@ -58,7 +60,7 @@ pub fn measure(program: &Path, clients: u32, is_tls: bool, are_consumers: bool) 
         open.extend(starting.join_all().await);
         for (_, responses) in open.iter_mut().flatten() {
             let polled = responses.poll_data(&mut Context::from_waker(Waker::noop()));
-            assert!(polled.is_pending(), "a stream does not wait any more: {polled:?}");
+            assert!(polled.is_pending(), "a stream is no longer pending: {polled:?}");
         }
         Idle { clients, is_tls, are_consumers, before_mib, after_mib: server.memory_mib() }
     })
@@ -72,7 +74,7 @@ pub async fn http2(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static)
 
 pub type Call = (SendStream<Bytes>, RecvStream);
 
-/// Settings and heartbeats; returns the streams that stay open.
+/// Sends a client's settings and heartbeats, and returns the streams that stay open.
 async fn connect_client(mut calls: SendRequest<Bytes>, number: u32, is_consumer: bool) -> Vec<Call> {
     let long_id = |heartbeat: u32| format!("{heartbeat:X>720}");
     let topic = || api::Resource::from("grpc");
@@ -113,7 +115,7 @@ async fn connect_client(mut calls: SendRequest<Bytes>, number: u32, is_consumer:
     open
 }
 
-/// Of the client with this number; its first response must say OK.
+/// Calls `method` as client `number`. Except for `ReceiveMessage`, asserts that the first response has status OK.
 pub async fn call(
     calls: &mut SendRequest<Bytes>,
     method: &str,
@@ -132,7 +134,8 @@ pub async fn call(
     if method == "ReceiveMessage" {
         return (requests, responses);
     }
-    // Behind the five bytes of its frame every response begins with a status, which is all that this one has.
+    // After the five-byte gRPC prefix, every response starts with a status. `HeartbeatResponse` has only that field, so
+    // it can decode any response.
     let first = api::HeartbeatResponse::decode(responses.data().await.unwrap().unwrap().slice(5..)).unwrap();
     assert_eq!(first.status.unwrap().code(), api::Code::Ok);
     (requests, responses)

@@ -1,4 +1,5 @@
-//! Sends at a fixed rate by a client that takes next to no time itself, so that the latency is the server's.
+//! Minimal gRPC client that sends at a fixed rate. Its own overhead is negligible, so the measured latency is the
+//! server's.
 
 use std::time::{Duration, Instant};
 
@@ -12,14 +13,15 @@ use crate::idle::{call, http2};
 use crate::load::Measurement;
 use crate::server::Server;
 
-/// A latency counts from the tick at which its send begins, whatever is still under way.
+/// Sends `rate` messages per second. Each send starts and is timed from its tick, even if earlier sends are still in
+/// flight.
 pub fn send(server: &Server, seconds: f64, rate: u32) -> Measurement {
     let (before, count) = (server.cpu(), (seconds * f64::from(rate)) as u32);
     let mut latencies = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let socket = TcpStream::connect(&server.grpc).await.unwrap();
         socket.set_nodelay(true).unwrap();
         let (calls, mut sends) = (http2(socket).await, JoinSet::new());
-        // What a new connection costs is not counted.
+        // Send one unmeasured message to exclude the cost of connection setup.
         send_one(calls.clone(), count).await;
         let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate);
         for number in 0..count {
@@ -38,7 +40,7 @@ pub fn send(server: &Server, seconds: f64, rate: u32) -> Measurement {
     Measurement { rate: rate.into(), failed: 0.0, cpu_micros, p50_millis: millis(50), p99_millis: millis(99) }
 }
 
-/// To the topic that nobody reads.
+/// Sends one message to the topic that has no consumer.
 async fn send_one(mut calls: SendRequest<Bytes>, number: u32) {
     let message_type = api::MessageType::Normal.into();
     let system = api::SystemProperties { message_id: format!("{number:034}"), message_type, ..Default::default() };

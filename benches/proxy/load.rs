@@ -1,4 +1,5 @@
-//! The program on Java's stock clients (java/Load.java), and what its loads cost a server.
+//! Driver for the load program that uses the stock Java clients (java/Load.java). It measures what each load costs the
+//! server.
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
@@ -9,7 +10,7 @@ use serde::Serialize;
 
 use crate::server::Server;
 
-/// It ends with its input.
+/// The running load program, which exits when its standard input is closed.
 pub struct Client {
     child: Child,
     output: Lines<BufReader<ChildStdout>>,
@@ -19,7 +20,7 @@ pub struct Client {
 pub struct Measurement {
     pub rate: f64,
     pub failed: f64,
-    /// Of the server, for each message; none without messages.
+    /// Server CPU time per message, or `None` if there were no messages.
     pub cpu_micros: Option<f64>,
     pub p50_millis: f64,
     pub p99_millis: f64,
@@ -28,7 +29,7 @@ pub struct Measurement {
 impl Client {
     pub fn start(class_path: &str, home: &Path) -> Client {
         let mut java = Command::new("java");
-        // Few collections, whose pauses would count as the server's latency.
+        // A large heap keeps garbage collections rare, since their pauses would count as server latency.
         java.args(["-XX:+UseSerialGC", "-Xms2g", "-Xmn1g", "-Duser.home=.", "-cp", class_path, "Load"])
             .current_dir(home);
         let mut child = java.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -38,7 +39,12 @@ impl Client {
     pub fn run(&mut self, server: &Server, kind: &str, address: &str, seconds: f64, rate: u32) -> Measurement {
         let (before, started_at) = (server.cpu(), Instant::now());
         writeln!(self.child.stdin.as_mut().unwrap(), "{kind} {address} {seconds} {rate}").unwrap();
-        let line = self.output.by_ref().map(Result::unwrap).find(|line| line.starts_with("result ")).expect("a result");
+        let line = self
+            .output
+            .by_ref()
+            .map(Result::unwrap)
+            .find(|line| line.starts_with("result "))
+            .expect("the load program exited without a result");
         let numbers: Vec<f64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
         let [messages, failed, p50, p99] = numbers[..] else { panic!("{line}") };
         let measured = Measurement {

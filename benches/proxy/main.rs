@@ -1,19 +1,23 @@
-//! What the Proxy costs: beside Java's in local mode under the same stock client, and for idle clients.
+//! Proxy benchmark: compares mqcontainer with the Java Proxy in local mode under the same stock client, and measures
+//! the memory of idle clients.
 //!
 //! ```text
-//! both servers start and are warmed; for each round, for each server: send -> send at a fixed rate -> receive and ack -> send by remoting
-//! a new server of ours for plaintext and for TLS: memory before and with idle clients
+//! start and warm up both servers; for each round and server: send -> send at a fixed rate -> receive and ack -> send by remoting
+//! a new mqcontainer for plaintext and for TLS: memory without and with idle clients
 //! medians over the rounds -> docs/benchmarks/bench/proxy.md, docs/benchmarks/bench/proxy.json, the last section of docs/benchmarks/performance.md
 //! ```
 //!
-//!     cargo bench --bench proxy                  needs java and mvn; about 10 minutes
-//!     cargo bench --bench proxy -- --quick       one short round into target/, to see whether it works
-//!     cargo bench --bench proxy -- --rounds 0    only idle clients, without Java
+//! ```text
+//! cargo bench --bench proxy                  needs java and mvn; about 10 minutes
+//! cargo bench --bench proxy -- --quick       smoke test: one short round, written to target/
+//! cargo bench --bench proxy -- --rounds 0    only idle clients, without Java
+//! ```
 //!
-//! CPU is the user and system time of the process with Proxy and broker, from /proc; the NameServer is another process.
+//! CPU is the user and system time of the process that runs the Proxy and broker, from /proc. The NameServer is a
+//! separate process.
 
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot continue panics")]
 
 #[path = "../harness/mod.rs"]
 mod harness;
@@ -37,29 +41,29 @@ use harness::table::{MetricSpec, Table};
 use load::{Client, Measurement};
 use server::{Kind, Server};
 
-/// Messages a second of the load whose latency is measured.
+/// Messages per second of the load whose latency is measured.
 const RATE: u32 = 1000;
 
-/// A host that keeps more percent of the processors' time than this decides the p99 of any server, so such a run is repeated.
+/// Maximum steal time in percent. Above it, the hypervisor determines the p99 of any server, so the run is repeated.
 const STEAL_MAX: f64 = 0.2;
 const ATTEMPTS_MAX: usize = 5;
 
-/// What the Proxy costs
+/// Measures the CPU, latency and memory cost of the Proxy
 #[derive(Parser)]
 struct Arguments {
-    /// Turns of each server; medians are reported
+    /// Rounds per server; medians are reported
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds of each load
     #[arg(long, default_value_t = 6.0)]
     seconds: f64,
-    /// Seconds of load on Java's server before that; they warm the client too
+    /// Seconds of warm-up load on the Java server, which also warms up the client
     #[arg(long, default_value_t = 150.0)]
     warmup: f64,
     /// Idle clients
     #[arg(long, default_value_t = 5000)]
     clients: u32,
-    /// One short round into target/
+    /// Run one short round and write the results to target/
     #[arg(long)]
     quick: bool,
     /// The server to measure instead of this build's
@@ -70,23 +74,23 @@ struct Arguments {
     bench: bool,
 }
 
-/// One turn of one server.
+/// Measurements of one server in one round.
 #[derive(Serialize)]
 struct Sample {
     kind: Kind,
     load_average: f64,
     send: Measurement,
     paced: Attempts,
-    /// The same by a client of this bench.
+    /// The fixed-rate load again, sent by `light_client`.
     light: Attempts,
     receive: Measurement,
     direct: Measurement,
-    /// Java's Proxy forwards no remoting in local mode.
+    /// Remoting sends through the Proxy. `None` for the Java Proxy, which does not forward remoting in local mode.
     forwarded: Option<Measurement>,
     memory_mib: f64,
 }
 
-/// Runs at a fixed rate, each with the percent of time that the host has kept.
+/// Attempts at a fixed-rate run, each with its steal time in percent.
 #[derive(Serialize)]
 struct Attempts(Vec<(Measurement, f64)>);
 
@@ -110,7 +114,7 @@ const P99: &str = "gRPC: p99 at 1,000 sends/s";
 const LIGHT_P99: &str = "gRPC: p99 at 1,000 sends/s of a light client";
 const DIRECT: &str = "remoting to the broker: CPU of a send";
 
-/// Figures, and the most that each is to be of Java's.
+/// Metrics that have a goal, each with its maximum as a fraction of Java's value.
 const GOALS: [(&str, f64); 4] = [(SEND, 0.2), (RECEIVE, 0.2), (P99, 0.25), (LIGHT_P99, 0.25)];
 
 const METRICS: &[MetricSpec<Sample, Option<f64>>] = &[
@@ -119,9 +123,9 @@ const METRICS: &[MetricSpec<Sample, Option<f64>>] = &[
     ("gRPC: sends", "1/s", |sample| Some(sample.send.rate)),
     ("gRPC: p50 at 1,000 sends/s", "ms", |sample| Some(sample.paced.least_steal().0.p50_millis)),
     (P99, "ms", |sample| Some(sample.paced.least_steal().0.p99_millis)),
-    ("time that the host kept meanwhile", "%", |sample| Some(sample.paced.least_steal().1)),
+    ("steal time in that run", "%", |sample| Some(sample.paced.least_steal().1)),
     ("gRPC: that p99 in the first attempt", "ms", |sample| Some(sample.paced.0[0].0.p99_millis)),
-    ("time that the host kept in that one", "%", |sample| Some(sample.paced.0[0].1)),
+    ("steal time in the first attempt", "%", |sample| Some(sample.paced.0[0].1)),
     ("gRPC: p50 at 1,000 sends/s of a light client", "ms", |sample| Some(sample.light.least_steal().0.p50_millis)),
     (LIGHT_P99, "ms", |sample| Some(sample.light.least_steal().0.p99_millis)),
     (DIRECT, "us", |sample| sample.direct.cpu_micros),
@@ -175,13 +179,13 @@ fn compare(arguments: &Arguments) -> Vec<Sample> {
             .then(|| client.run(server, "remoting", &server.remoting, seconds / 2.0, 0)),
         memory_mib: server.memory_mib(),
     };
-    // The clients connect.
+    // Run each load once, unmeasured, so that the clients connect.
     measure_server(&native, 1.0, 1);
     measure_server(&java, 1.0, 1);
     let runs = (0..arguments.rounds).flat_map(|_| [(&native, &java), (&java, &native)]);
     runs.map(|(server, other)| {
         other.paused(|| {
-            // What has come due while it was stopped is not counted.
+            // Discard a first short run, in which the server catches up on work that became due while it was paused.
             measure_server(server, 1.0, 1);
             measure_server(server, arguments.seconds, ATTEMPTS_MAX)
         })
@@ -197,7 +201,7 @@ fn summary(table: &Table<Kind>) -> String {
     let grpc_overhead = |kind| format_number(table.median(SEND, kind).unwrap() - table.median(DIRECT, kind).unwrap());
     let [native, java] = [Kind::Ours, Kind::Java].map(grpc_overhead);
     let mut text = format!(
-        "{PROXY_SECTION}\nWritten by `cargo bench --bench proxy`: [load, machine and all figures](bench/proxy.md). \
+        "{PROXY_SECTION}\nWritten by `cargo bench --bench proxy`: [load, machine and all results](bench/proxy.md). \
          A send over gRPC costs the server {native} us more than one over remoting, and Java's {java} us more.\n\n\
          | share of Java's | at most | measured | reached |\n|---|---|---|---|\n"
     );
@@ -210,13 +214,14 @@ fn summary(table: &Table<Kind>) -> String {
 }
 
 const COMPARISON_INTRODUCTION: &str = "
-## Beside Java's
+## Comparison with Java
 
-A Proxy and one broker in one process, ours and Java 5.5.0's in local mode, in turns while the other is stopped. The stock Java clients run on the same machine:
-16 threads that each wait for their answer, 1 KiB, plaintext, 32 messages a receive and one an ack. CPU is that of the whole server
-for one message; latency counts from when a send was due and includes the client's own time. The light client is the bench's own, on bare HTTP/2.
-A run at the fixed rate is made up to five times, until the host of the virtual machine keeps at most 0.2 % of its time (steal); the one in which it kept least counts.
-Medians of the rounds.
+mqcontainer and Java 5.5.0 (local mode) each run a Proxy and one broker in one process. They are measured alternately,
+while the other is suspended. The stock Java clients run on the same machine with 16 synchronous threads, 1 KiB
+messages, plaintext, 32 messages per receive and one per ack. CPU is the whole server's time per message. Latency counts
+from when a send was due and includes the client's own time. The light client is the benchmark's own HTTP/2 client.
+A fixed-rate run is attempted up to five times, until steal time is at most 0.2 %; the attempt with the least counts.
+Results are medians of the rounds.
 
 ";
 
@@ -225,7 +230,7 @@ const IDLE_INTRODUCTION: &str = "
 
 Each is a connection with an open stream of telemetry on which settings were exchanged, after enough heartbeats to fill its buffers.
 A consumer has a waiting poll too, and the broker knows it as a member of its group.
-Memory is what is resident of a process with a Proxy and one broker, without the kernel's for sockets.
+Memory is what is resident of a process with a Proxy and one broker, excluding kernel socket buffers.
 
 | clients | before, MiB | with them, MiB | each, KiB |
 |---|---|---|---|
@@ -233,8 +238,7 @@ Memory is what is resident of a process with a Proxy and one broker, without the
 
 fn render_markdown(samples: &[Sample], idle: &[idle::Idle]) -> String {
     let (command, machine) = (machine::command("proxy"), Machine::now().line());
-    let mut text =
-        format!("# What the Proxy costs\n\nWritten by `{command}`. [Raw figures](proxy.json).\n{machine}.\n");
+    let mut text = format!("# Proxy performance\n\nWritten by `{command}`. [Raw results](proxy.json).\n{machine}.\n");
     if !samples.is_empty() {
         text += COMPARISON_INTRODUCTION;
         text += &table(samples).markdown(|kind| format!("{kind:?}"), Some((Kind::Ours, Kind::Java)));

@@ -1,4 +1,4 @@
-//! A Proxy with one broker in one process, and a NameServer of ours in another.
+//! Server under test: a Proxy and one broker in one process, with an mqcontainer NameServer in another.
 
 use std::fs;
 use std::net::TcpStream;
@@ -33,7 +33,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// With more lines of `[proxy]`.
+    /// Starts mqcontainer, with `extra_config` appended to its `[proxy]` table.
     pub fn native(program: &Path, extra_config: &str) -> Server {
         Server::start(Kind::Ours, program, |dir, namesrv, [grpc, remoting]| {
             let container = deployment::container(free_port(), namesrv, &[dir.join("broker.conf")], None);
@@ -44,7 +44,7 @@ impl Server {
     }
 
     pub fn java(program: &Path, class_path: &str) -> Server {
-        // The client's jar has the protocol's classes too, built on a protobuf of its own.
+        // Exclude the client's jar, which contains the same protocol classes built against its own copy of protobuf.
         let jars: Vec<&str> = class_path.split(':').filter(|jar| !jar.contains("rocketmq-client-java")).collect();
         Server::start(Kind::Java, program, |dir, namesrv, [grpc, remoting]| {
             let extra_config =
@@ -85,7 +85,7 @@ impl Server {
         self.dir.path()
     }
 
-    /// Stops it while another one is measured.
+    /// Suspends this server while `work` measures another one.
     pub fn paused<T>(&self, work: impl FnOnce() -> T) -> T {
         self.process.pause();
         let result = work();
@@ -117,7 +117,7 @@ fn await_port(address: &str, process: &mut Process) {
     }
 }
 
-/// The topics and the group of java/Load.java.
+/// Creates the topics and the consumer group that java/Load.java uses.
 async fn prepare(broker: &str, namesrv: &str) {
     let peer = Peer::new();
     until("a broker", || async { peer.route(namesrv, "TBW102").await.is_ok() }).await;

@@ -1,4 +1,4 @@
-//! What a copy costs and how late it is: a master and its slave in one process, in a process each, and Java's in the same two ways.
+//! Replication benchmark: cost and lag of a master and its slave, in one process and in two, for mqcontainer and Java.
 //!
 //! ```text
 //! for each round, for each deployment (alternating):
@@ -7,14 +7,16 @@
 //! medians over the rounds -> docs/benchmarks/replication.md, docs/benchmarks/bench/replication.json, docs/benchmarks/bench/replication.svg
 //! ```
 //!
-//!     cargo bench --bench replication                 ours and Java 5.5.0's (needs java and mvn), three rounds, about 15 minutes
-//!     cargo bench --bench replication -- --quick      one short round into target/, to see whether it works
-//!     cargo bench --bench replication -- --no-java    ours alone
+//! ```text
+//! cargo bench --bench replication                 mqcontainer and Java 5.5.0 (needs java and mvn), three rounds, about 15 minutes
+//! cargo bench --bench replication -- --quick      smoke test: one short round, written to target/
+//! cargo bench --bench replication -- --no-java    mqcontainer only
+//! ```
 //!
-//! CPU is the servers' user and system time from /proc, of master and slave together, NameServer left out.
+//! CPU is the total user and system time of master and slave, from /proc. It excludes the NameServer.
 
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot continue panics")]
 
 #[path = "../harness/mod.rs"]
 mod harness;
@@ -28,12 +30,12 @@ use harness::replicated::{Replicated, Settings, Work};
 use harness::{machine, process};
 use results::{Report, Sample};
 
-/// What a copy costs and how late it is
+/// Measures the cost and lag of master-slave replication
 #[derive(Parser, Clone, Debug)]
 pub struct Arguments {
     #[command(flatten)]
     settings: Settings,
-    /// Messages a second of the loads at a fixed rate
+    /// Messages per second of the fixed-rate loads
     #[arg(long, default_value_t = 2000.0)]
     rate: f64,
 }
@@ -59,7 +61,7 @@ fn main() {
     markdown::write(&report, &settings.out("replication"));
 }
 
-/// One run of one deployment.
+/// Measures one deployment for one round.
 fn sample(arguments: &Arguments, kind: Kind, round: usize, java: Option<&str>) -> Sample {
     let load_average = machine::load_average();
     let mut group = Replicated::master(&arguments.settings, kind, "SYNC_MASTER", 1, java);
@@ -70,7 +72,7 @@ fn sample(arguments: &Arguments, kind: Kind, round: usize, java: Option<&str>) -
     let saturated = group.send(Work::Saturated);
     let memory_after_mib = group.deployment.memory_mib();
     group.deployment.stop();
-    // Not side by side with the first one: both together would be four brokers.
+    // Start this pair only after the first has stopped, so that four brokers never compete for the machine.
     let mut group = Replicated::master(&arguments.settings, kind, "ASYNC_MASTER", 1, java);
     group.warm_up();
     let rate_async = group.send(Work::Rate(arguments.rate));

@@ -1,4 +1,4 @@
-//! docs/benchmarks/replication.md, its picture and the raw figures.
+//! Output of the replication benchmark: docs/benchmarks/replication.md, its chart and the raw results.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -8,27 +8,27 @@ use crate::harness::deployment::Kind;
 use crate::harness::output::publish;
 use crate::results::{Report, THROUGHPUT};
 
-/// Throughput of a SYNC_MASTER as a multiple of Java's.
+/// Target throughput of a SYNC_MASTER, as a multiple of Java's.
 const THROUGHPUT_GOAL: f64 = 5.0;
 
-const INTRODUCTION: &str = "\
-# What a copy costs and how late it is
+const INTRODUCTION: &str = "# Replication cost and lag
 
-Written by `cargo bench --bench replication`. [Raw figures](bench/replication.json): every run.
+Written by `cargo bench --bench replication`. The [raw results](bench/replication.json) contain every run.
 
-A master and its slave (inSyncReplicas = 2, ASYNC_FLUSH, all else Java's defaults) in one container and in a container each, ours
-and Java 5.5.0's (jars of Maven Central, default options of the virtual machine), one after the other in each round, under 1 KiB sends of
-`mqcontainer bench` over 16 connections on the same machine. Figures are medians of the rounds. CPU and memory are those of master
-and slave together, from /proc.
+Each round measures a master and its slave (inSyncReplicas = 2, ASYNC_FLUSH, otherwise Java's defaults), in one
+container and in two, for mqcontainer and Java 5.5.0 (jars from Maven Central, default JVM options). `mqcontainer bench`
+sends 1 KiB messages over 16 connections from the same machine. Results are medians of the rounds. CPU and memory are
+totals of master and slave, from /proc.
 
-- *saturated*, *16 producers*: a SYNC_MASTER, which answers a send when the slave has it; 1,024 in flight, and one on each connection.
-- *on both*: from when a send was due, at a fixed rate in an open loop, to the SYNC_MASTER's answer. The slave has a message
-  before that answer, so its lag is no longer than this: a bound at each percentile that needs no probe inside a server.
-- *on the master*: the same sends to an ASYNC_MASTER, which answers without waiting for its slave. The *difference* of the two is what the
-  copy, its report and waiting for it add; as a difference of percentiles it is a measure, not a percentile itself.
+- *saturated*, *16 producers*: a SYNC_MASTER, which responds once the slave has the message, with 1,024 sends in flight
+  and with one per connection.
+- *on both*: latency from when a send was due to the SYNC_MASTER's response, in an open loop at a fixed rate. The slave
+  has the message before that response, so this bounds its lag at each percentile without instrumenting a server.
+- *on the master*: the same sends to an ASYNC_MASTER, which does not wait for its slave. The *difference* estimates the
+  latency that replication and its acknowledgement add. It is a difference of percentiles, not a percentile itself.
 ";
 
-/// Figures in the picture.
+/// Metrics shown in the chart.
 const PANELS: [(&str, &str); 9] = [
     (THROUGHPUT, MORE_IS_BETTER),
     ("saturated: server CPU", LESS_IS_BETTER),
@@ -41,7 +41,7 @@ const PANELS: [(&str, &str); 9] = [
     ("after load: memory (RSS)", LESS_IS_BETTER),
 ];
 
-/// The page.
+/// Renders the report as Markdown.
 pub fn render(report: &Report) -> String {
     let mut document = format!(
         "{INTRODUCTION}\n{}; {} rounds of {} s, {} messages/s at the fixed rate.\n\n",
@@ -58,16 +58,17 @@ pub fn render(report: &Report) -> String {
         let (native, java) = (native.name(), java.name());
         let _ = writeln!(
             document,
-            "\nThroughput of a saturated SYNC_MASTER, {native} against {java}: {ratio:.2} times (goal: at least {THROUGHPUT_GOAL}), {status}."
+            "\nThroughput of a saturated SYNC_MASTER, {native} against {java}: {ratio:.2} times (goal: at least \
+             {THROUGHPUT_GOAL}), {status}."
         );
     }
     document + "\n![Replication](bench/replication.svg)\n"
 }
 
-/// What is compared with what.
+/// Each mqcontainer deployment and the Java deployment that it is compared with.
 const PAIRS: [(Kind, Kind); 2] = [(Kind::OneContainer, Kind::JavaContainer), (Kind::Processes, Kind::JavaContainers)];
 
-/// Page, picture and raw figures.
+/// Writes the Markdown report, the chart and the raw results.
 pub fn write(report: &Report, out: &Path) {
     publish(out, "replication.md", &render(report));
     publish(out, "bench/replication.json", &(serde_json::to_string_pretty(report).unwrap() + "\n"));

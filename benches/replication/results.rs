@@ -1,4 +1,4 @@
-//! What came out: samples of single runs and medians of them.
+//! Results of the replication benchmark: the samples of each round and their medians.
 
 use serde::Serialize;
 
@@ -8,24 +8,24 @@ use crate::harness::generator::Load;
 use crate::harness::machine::{Machine, command};
 use crate::harness::table::{FAILED, MetricSpec, Table};
 
-/// One run of one deployment; what does not say else is of the SYNC_MASTER.
+/// Measurements of one deployment in one round, taken with a SYNC_MASTER unless stated otherwise.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sample {
     pub kind: Kind,
     pub round: usize,
-    /// Of the minute before.
+    /// One-minute load average before the run.
     pub load_average: f64,
     pub idle: Idle,
-    /// After all load.
+    /// Memory use after all loads have run.
     pub memory_after_mib: f64,
     pub rate: Load,
     pub sync: Load,
     pub saturated: Load,
-    /// Of the ASYNC_MASTER.
+    /// The fixed-rate load on an ASYNC_MASTER.
     pub rate_async: Load,
 }
 
-/// All of it.
+/// Complete results of one benchmark run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     #[serde(flatten)]
@@ -33,7 +33,7 @@ pub struct Report {
     pub command: String,
     pub rounds: usize,
     pub seconds: f64,
-    /// Messages a second.
+    /// Messages per second of the fixed-rate loads.
     pub rate: f64,
     #[serde(flatten)]
     pub table: Table<Kind>,
@@ -63,7 +63,7 @@ const METRICS: [MetricSpec<Sample, f64>; 25] = [
     ("fixed rate, ASYNC_MASTER: server CPU", "us/message", |sample| sample.rate_async.cpu_us_per_message),
     ("idle: memory", "MiB", |sample| sample.idle.memory_mib),
     ("idle: CPU of a core", "%", |sample| sample.idle.cpu_percent),
-    #[expect(clippy::cast_precision_loss, reason = "a few hundred")]
+    #[expect(clippy::cast_precision_loss, reason = "thread counts are small")]
     ("idle: threads", "", |sample| sample.idle.threads as f64),
     ("after load: memory", "MiB", |sample| sample.memory_after_mib),
     (FAILED, "", failed),

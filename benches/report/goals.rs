@@ -1,4 +1,4 @@
-//! The goals, each with its bound and what was measured.
+//! Performance goals, each with its bound and measured value.
 
 use std::path::Path;
 
@@ -7,19 +7,19 @@ use crate::results::Results;
 use crate::rows::HeavyLoad;
 use crate::scale;
 
-/// One goal.
 pub struct Goal {
     pub text: String,
-    /// With its unit, if it has one.
+    /// Unit of the bound and the measured value; empty if there is none.
     pub unit: &'static str,
     pub bound: Bound,
-    /// `None` when a row it needs was not measured.
+    /// `None` if a required scenario was not measured.
     pub measured: Option<f64>,
-    /// What the floor gets where ours is compared with Java: if it misses the bound too, no server reaches it on this machine.
+    /// The baseline server's value, for goals relative to Java. If it misses the bound too, no server can reach the
+    /// goal on this machine.
     pub baseline: Option<f64>,
 }
 
-/// Which side of the number is good.
+/// Upper or lower limit that a measurement must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Bound {
     AtMost(f64),
@@ -43,7 +43,7 @@ impl Goal {
         Goal { text: text.to_owned(), unit, bound, measured, baseline: None }
     }
 
-    /// A share of Java's figure.
+    /// Creates a goal that limits a metric to a fraction of Java's value.
     fn relative_to_java(results: &Results, text: &str, bound: f64, (row, metric): (&str, &str)) -> Goal {
         let share = |kind| results.ratio(row, metric, kind, JavaContainer);
         let text = format!("{text}: share of Java's");
@@ -54,19 +54,19 @@ impl Goal {
         self.measured.map(|measured| self.bound.holds(measured))
     }
 
-    /// Whether the floor misses it too.
+    /// Returns whether the baseline server misses this goal.
     pub fn is_missed_by_baseline(&self) -> bool {
         self.baseline.is_some_and(|baseline| !self.bound.holds(baseline))
     }
 
-    /// The measured figure as a share of its bound.
+    /// Returns the measured value divided by the bound.
     pub fn ratio(&self) -> Option<f64> {
         let (AtMost(bound) | AtLeast(bound)) = self.bound;
         self.measured.map(|measured| measured / bound)
     }
 }
 
-/// All goals in the order of the page.
+/// Returns all goals in report order.
 pub fn all(results: &Results, out: &Path) -> Vec<Goal> {
     let topics = Goal::new(
         "10,000 topics x 4 queues: server CPU of a send, multiple of one topic's ([scale.json](bench/scale.json))",
@@ -112,7 +112,7 @@ fn against_baseline(results: &Results) -> Vec<Goal> {
     ]
 }
 
-/// Only at rates that Java sustains.
+/// Returns the latency goals. They are meaningful only at rates that Java sustains, so other rates get a note.
 fn latencies(results: &Results) -> Vec<Goal> {
     const RATES: [(&str, f64); 4] =
         [("async-flush", 2_000.0), ("async-flush", 10_000.0), ("sync-flush", 500.0), ("sync-flush", 2_000.0)];
@@ -140,7 +140,8 @@ fn idle(results: &Results) -> Vec<Goal> {
     ]
 }
 
-/// The worst of 4 and 8 brokers counts.
+/// Returns the goals that compare one container with one process per broker. The worse result of 4 and 8 brokers
+/// counts.
 fn colocation(results: &Results) -> Vec<Goal> {
     let ratios = |metric: &str| -> Vec<f64> {
         let rows = ["brokers/4", "brokers/8"].into_iter();
@@ -180,7 +181,7 @@ fn isolation(results: &Results) -> Vec<Goal> {
     HeavyLoad::ALL.map(goal).into()
 }
 
-/// p99 of the light load beside a hog, over that without.
+/// Returns the light load's p99 next to a saturated broker, divided by its p99 alone.
 pub fn neighbour_p99_ratio(results: &Results, heavy_load: HeavyLoad, kind: Kind) -> Option<f64> {
     let median_of = |metric| results.median(heavy_load.row(), kind, metric);
     Some(median_of("beside_p99_us")? / median_of("alone_p99_us")?)

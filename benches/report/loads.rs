@@ -6,21 +6,21 @@ use std::time::{Duration, Instant};
 use crate::harness::deployment::Deployment;
 use crate::harness::generator::{Generator, Load, millis};
 
-/// A backlog that takes longer stays incomplete.
+/// Time limit for filling a backlog. After it, the backlog is left incomplete.
 const FILL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A load on one deployment.
+/// Runs the load generator against one deployment.
 pub struct LoadRunner<'d> {
     pub generator: &'d Path,
     pub deployment: &'d Deployment,
-    /// Seconds that are not counted.
+    /// Seconds of unmeasured warm-up.
     pub warmup: f64,
-    /// Seconds that are.
+    /// Seconds of measured load.
     pub seconds: f64,
 }
 
 impl LoadRunner<'_> {
-    /// Sends until the time is over.
+    /// Sends for the configured time and returns the results.
     pub fn send(&self, topic: &str, bytes: u32, connections: u32, extra_options: &[String]) -> Option<Load> {
         self.start_send(topic, bytes, connections, extra_options).load()
     }
@@ -29,18 +29,18 @@ impl LoadRunner<'_> {
         let mut options = self.options("send", topic, connections);
         options.extend(["--size".to_owned(), bytes.to_string()]);
         options.extend_from_slice(extra_options);
-        // Several may run at once, each with a file of its own.
+        // Several generators may run at once, so each needs its own result file.
         let name = format!("send-{topic}{}", extra_options.concat());
         Generator::start(self.generator, self.deployment.directory(), &name, &options)
     }
 
-    /// Sends a number of messages as fast as it goes, in batches; what is refused (Java answers SYSTEM_BUSY at times) is sent
-    /// again. Returns how many are missing because time was over.
+    /// Sends `messages` messages in batches as fast as possible, and resends rejected ones (Java sometimes returns
+    /// SYSTEM_BUSY). Returns how many were still missing at the timeout.
     pub fn fill(&self, topic: &str, bytes: u32, messages: u64, extra_options: &[String]) -> u64 {
         self.fill_with_options(topic, bytes, messages, &[&["--batch", "32"].map(str::to_owned), extra_options].concat())
     }
 
-    /// The same one by one, from many producers at once.
+    /// Like `fill`, but sends single messages from many concurrent producers.
     pub fn fill_mixed(&self, topic: &str, bytes: u32, messages: u64) -> u64 {
         self.fill_with_options(topic, bytes, messages, &["--mode", "async", "--inflight", "64"].map(str::to_owned))
     }
@@ -51,7 +51,11 @@ impl LoadRunner<'_> {
             let client = LoadRunner { warmup: 0.0, seconds: FILL_TIMEOUT.as_secs_f64(), ..*self };
             let count = ["--messages", &missing.to_string()].map(str::to_owned);
             let Some(load) = client.send(topic, bytes, 4, &[&count, send_options].concat()) else { break };
-            #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count")]
+            #[expect(
+                clippy::cast_possible_truncation,
+                clippy::cast_sign_loss,
+                reason = "message counts fit in both types"
+            )]
             let stored = load.messages as u64;
             missing = missing.saturating_sub(stored);
         }
@@ -61,7 +65,7 @@ impl LoadRunner<'_> {
         missing
     }
 
-    /// Reads all that a topic holds.
+    /// Consumes all messages of a topic.
     pub fn drain(&self, topic: &str, group: &str) -> Option<Load> {
         self.start_drain(topic, group, &[]).load()
     }
@@ -71,7 +75,7 @@ impl LoadRunner<'_> {
         client.start_consume(topic, group, &[&["--drain".to_owned()], extra_options].concat())
     }
 
-    /// Reads what comes from now on.
+    /// Starts a consumer that reads only newly arriving messages.
     pub fn start_tail(&self, topic: &str, group: &str) -> Generator {
         self.start_consume(topic, group, &["--from".to_owned(), "last".to_owned()])
     }

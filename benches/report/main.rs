@@ -1,24 +1,27 @@
-//! Ours, Java 5.5.0's container and the floor under the same load: every figure of docs/benchmarks/performance.md.
+//! Main benchmark: runs mqcontainer, Java 5.5.0's BrokerContainer and the baseline server under the same loads, and
+//! writes docs/benchmarks/performance.md.
 //!
 //! ```text
-//! rows: what is measured        each by alternating the servers, the others stopped (SIGSTOP), a few rounds
-//!    |-- peers + loads          sends, fixed rates, reading: one broker of each, warm
-//!    |-- fleet                  1, 4, 8 brokers in one process and in several
-//!    |-- neighbours             a light load beside a saturated broker
-//!    |-- restarts               start and stop over many stored messages
+//! rows: the scenarios            servers alternate for a few rounds; the others are suspended (SIGSTOP)
+//!    |-- single_broker + loads   sends, fixed rates and reads on one warmed-up broker of each kind
+//!    |-- multi_broker            1, 4 and 8 brokers in one process and in several
+//!    |-- neighbours              a light load next to a saturated broker
+//!    |-- restarts                startup and shutdown with many stored messages
 //!    v
-//! results: samples by row, merged into performance.json -> goals, page -> performance.md, pictures
+//! results: samples by row, merged into performance.json -> goals, markdown -> performance.md, charts
 //! ```
 //!
-//!     cargo bench --bench report                              all rows, less than half an hour; needs java and mvn
-//!     cargo bench --bench report -- --full                    each size with each number of producers, the start after 50
-//!                                                             million messages, and Java's slow rows as often as the others
-//!     cargo bench --bench report -- --rows send/async,rate    rows whose names hold one of these; the others stay as they were
-//!     cargo bench --bench report -- --quick                   to see whether it works, into target/
-//!     cargo bench --bench report -- --render                  only the page, from the figures there are
+//! ```text
+//! cargo bench --bench report                              all rows, less than half an hour; needs java and mvn
+//! cargo bench --bench report -- --full                    adds every size with every producer count, startup with 50
+//!                                                         million messages, and all rounds of Java's slow rows
+//! cargo bench --bench report -- --rows send/async,rate    only rows whose names contain one of these; other results are kept
+//! cargo bench --bench report -- --quick                   smoke test, written to target/
+//! cargo bench --bench report -- --render                  only regenerates the report from existing results
+//! ```
 
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot continue panics")]
 
 #[path = "../baseline/mod.rs"]
 mod baseline;
@@ -49,36 +52,37 @@ use harness::process::java_class_path;
 use results::{MetricValues, Results, Run};
 use rows::{HeavyLoad, Scenario};
 
-/// Measures ours, Java's container and the floor; writes docs/benchmarks/performance.md
+/// Measures mqcontainer, the Java container and the baseline server; writes docs/benchmarks/performance.md
 #[derive(Parser, Clone, Debug)]
 pub struct Arguments {
     #[command(subcommand)]
     other: Option<Subprogram>,
-    /// Only rows whose names hold one of these texts, separated by ","
+    /// Only measure rows whose names contain one of these comma-separated strings
     #[arg(long, value_delimiter = ',', value_name = "TEXT")]
     rows: Vec<String>,
     /// Runs of each server for a row; medians are reported
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Measured seconds of a run; rows that a goal is read from take three times as long
+    /// Measured seconds per run; rows that a goal depends on run three times as long
     #[arg(long, default_value_t = 0.7)]
     seconds: f64,
-    /// Seconds of load before that
+    /// Seconds of warm-up load before each measurement
     #[arg(long, default_value_t = 0.3)]
     warmup: f64,
-    /// One short round into target/, to see whether it works
+    /// Smoke test: run one short round and write the results to target/
     #[arg(long)]
     quick: bool,
-    /// With all sizes for all numbers of producers, the start after 50 million messages, and Java's slow rows in all rounds
+    /// Also measure every size with every producer count, startup with 50 million messages, and all rounds of Java's
+    /// slow rows
     #[arg(long)]
     full: bool,
-    /// Without Java's container
+    /// Skip the Java container
     #[arg(long)]
     no_java: bool,
-    /// Only the page and the pictures, from performance.json
+    /// Only regenerate the report and charts from performance.json
     #[arg(long)]
     render: bool,
-    /// Names of rows, and no more
+    /// List the row names and exit
     #[arg(long)]
     list: bool,
     /// The server to measure instead of this build's
@@ -87,8 +91,9 @@ pub struct Arguments {
     /// The load generator to use instead of this build's
     #[arg(long, value_name = "FILE")]
     generator: Option<PathBuf>,
-    /// Where performance.md and bench/ go: docs/benchmarks/, of --quick target/report/
-    #[arg(long, value_name = "FOLDER")]
+    /// Output directory for performance.md and bench/ (default: docs/benchmarks/, or a directory in target/ with
+    /// --quick)
+    #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Set by cargo bench
     #[arg(long, hide = true)]
@@ -115,13 +120,13 @@ impl Arguments {
         self.generator.clone().unwrap_or_else(|| env!("CARGO_BIN_EXE_mqcontainer").into())
     }
 
-    /// Of a server in rows that start and stop it. Java takes half a minute for that and more, and no goal is read from it
-    /// there, so it has one round.
+    /// Returns the number of rounds for scenarios that restart the server. Java gets one round unless `--full` is set,
+    /// because a restart takes it half a minute or more and no goal depends on the result.
     fn restart_rounds(&self, kind: Kind) -> usize {
         if kind == Kind::JavaContainer && !self.full { 1 } else { self.rounds }
     }
 
-    /// One broker or several of a kind, with ASYNC_FLUSH.
+    /// Returns a plan for `brokers` independent masters with ASYNC_FLUSH.
     fn plan(&self, kind: Kind, brokers: usize, java: Option<&str>) -> Plan {
         let server = self.server.clone().unwrap_or_else(|| env!("CARGO_BIN_EXE_mqcontainer").into());
         Plan {
@@ -136,7 +141,7 @@ impl Arguments {
     }
 }
 
-/// A whole run: what was asked for, and what came out until now.
+/// State of one benchmark run: its arguments and the results so far.
 struct BenchRun {
     arguments: Arguments,
     java: Option<String>,
@@ -144,12 +149,12 @@ struct BenchRun {
 }
 
 impl BenchRun {
-    /// The kinds that this run measures out of those that have the row.
+    /// Returns `kinds` without the Java container if this run skips Java.
     fn kinds(&self, kinds: &[Kind]) -> Vec<Kind> {
         kinds.iter().copied().filter(|kind| *kind != Kind::JavaContainer || self.java.is_some()).collect()
     }
 
-    /// Keeps a row, at once on disk too: a run that is broken off leaves what it has.
+    /// Records a row and saves the results at once, so that an interrupted run keeps what it has measured.
     fn add(&mut self, work: Scenario, samples: BTreeMap<Kind, Vec<MetricValues>>) {
         let name = work.name();
         self.results.add(&name, samples);
@@ -162,7 +167,8 @@ impl BenchRun {
         eprintln!("{name:<36} {}", shown.join("  "));
     }
 
-    /// A server that does not start, stop or answer must not end the run. What it left unmeasured is written down.
+    /// Runs `work` and records a panic as a failure, so that a server that fails to start, stop or respond does not
+    /// abort the whole run.
     fn attempt<T>(&mut self, description: &str, work: impl FnOnce(&mut BenchRun) -> T) -> Option<T> {
         let result = catch_unwind(AssertUnwindSafe(|| work(self)));
         result.map_err(|panic| self.record_failure(description, panic.as_ref())).ok()
@@ -208,7 +214,7 @@ fn main() {
     markdown::write(&results, &out);
 }
 
-/// In phases, so that servers start as seldom as possible.
+/// Measures the `wanted` scenarios, grouped so that servers are started as rarely as possible.
 fn measure(session: &mut BenchRun, wanted: &[Scenario]) {
     for sync_flush in [false, true] {
         let single_broker_rows: Vec<Scenario> =

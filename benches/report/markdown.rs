@@ -1,4 +1,4 @@
-//! docs/benchmarks/performance.md and its pictures, from the figures.
+//! Rendering of docs/benchmarks/performance.md and its charts from the results.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -14,23 +14,27 @@ const SEND_KINDS: [Kind; 3] = [Kind::OneContainer, Kind::JavaContainer, Kind::Fl
 const READ_KINDS: [Kind; 2] = [Kind::OneContainer, Kind::JavaContainer];
 const MULTI_BROKER_KINDS: [Kind; 3] = [Kind::OneContainer, Kind::Processes, Kind::JavaContainer];
 
-const INTRODUCTION: &str = "\
-# Performance
+const INTRODUCTION: &str = "# Performance
 
-Written by `cargo bench --bench report`, which measures everything here again; what the figures mean and what was tried stands in
-[performance-notes.md](performance-notes.md). [Raw figures](bench/performance.json): every run of every server, with p50, p99 and p99.9 of each row.
+Written by `cargo bench --bench report`, which repeats these measurements. [performance-notes.md](performance-notes.md)
+explains the results and what was tried. The [raw results](bench/performance.json) contain every run of every server,
+with p50, p99 and p99.9 of each row.
 
-One broker of ours, one in Java 5.5.0's BrokerContainer (jars of Maven Central, default options of the virtual machine and the broker) and
-the floor (`benches/floor`: the same frames in, as many bytes to one file with the same sync, answers out, nothing else) take turns
-under `mqcontainer bench`, on the same machine; whoever is not measured is stopped with SIGSTOP. Figures are medians of the
-rounds. CPU is user and system time of the server's processes from /proc, divided by the messages. At fixed rates the loop is open and a
-latency counts from when the send was due, unless the generator itself was late. \"Generator\" is the load generator's CPU in cores while ours was measured: server
-and generator share the machine, so where both together fill it, messages/s is what the machine does with both, and the
-CPU of a message is the better figure of the server. Java's brokers have load before until the CPU of a message stands still, after a million messages at
-least. Memory is what the processes need together: pages that they share count once (PSS). \"Failed\" is the sum of all rounds.
+`mqcontainer bench` loads three servers alternately on the same machine, while the other two are suspended with SIGSTOP:
+one mqcontainer broker, one broker in Java 5.5.0's BrokerContainer (jars from Maven Central, default JVM and broker
+options), and a baseline server, called the floor in the tables. The baseline (`benches/baseline`) only reads the same
+frames, writes as many bytes to one file with the same flush mode, and responds.
+
+Results are medians of the rounds, except \"failed\", which is their sum. CPU is the user and system time of the server's
+processes from /proc, per message. Memory is the total of those processes, counting shared pages once (PSS). Fixed rates
+use an open loop, and latency counts from when the send was due, unless the generator itself was late. Java brokers are
+warmed up with at least a million messages, until their CPU time per message is stable.
+
+\"Generator\" is the load generator's CPU use in cores while mqcontainer was measured. When server and generator together
+saturate the machine, messages/s reflects both, and CPU per message is the better measure of the server.
 ";
 
-/// Writes the page and the pictures.
+/// Writes the Markdown report and the charts.
 pub fn write(results: &Results, out: &Path) {
     let mut document = INTRODUCTION.to_owned();
     for (index, run) in results.runs.iter().enumerate() {
@@ -49,7 +53,7 @@ pub fn write(results: &Results, out: &Path) {
         }
     }
     document += &goal_table(results, out);
-    document += "\n## Pictures\n\n![Server CPU of a message](bench/performance-cpu.svg)\n\n\
+    document += "\n## Charts\n\n![Server CPU of a message](bench/performance-cpu.svg)\n\n\
              ![Latency at fixed rates](bench/performance-latency.svg)\n\n![Eight brokers](bench/performance-brokers.svg)\n";
     document += &send_section(results);
     document += &read_section(results);
@@ -63,7 +67,7 @@ pub fn write(results: &Results, out: &Path) {
     write("bench/performance-brokers.svg", &multi_broker_chart(results));
 }
 
-/// Markdown; nothing when no row has a figure.
+/// Renders a Markdown table, or an empty string if no row has a value.
 fn table(title: &str, header: &[&str], rows: Vec<Vec<String>>) -> String {
     let rows: Vec<Vec<String>> = rows.into_iter().filter(|row| row[1..].iter().any(|cell| cell != "-")).collect();
     if rows.is_empty() {
@@ -81,8 +85,9 @@ fn cell(value: Option<f64>) -> String {
 }
 
 fn goal_table(results: &Results, out: &Path) -> String {
-    let mut text =
-        "\n## Goals\n\n| goal | bound | measured | measured / bound | reached | the floor |\n|---|---|---|---|---|---|\n".to_owned();
+    let mut text = "\n## Goals\n\n| goal | bound | measured | measured / bound | reached | the floor \
+         |\n|---|---|---|---|---|---|\n"
+        .to_owned();
     for goal in goals::all(results, out) {
         let Goal { text: name, unit, bound, measured, baseline } = &goal;
         let bound = match bound {
@@ -133,7 +138,7 @@ fn read_section(results: &Results) -> String {
     text
 }
 
-/// Backlogs that were smaller than the row says.
+/// Returns a note for each backlog that had fewer messages than its scenario requires.
 fn missing(results: &Results, names: &[String]) -> String {
     let mut text = String::new();
     for (name, kind) in names.iter().flat_map(|name| READ_KINDS.map(|kind| (name, kind))) {

@@ -1,4 +1,4 @@
-//! Several brokers: in one process, in a process each, in Java's container.
+//! Multi-broker scenarios: brokers in one mqcontainer process, in one process each, and in a Java container.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,18 +13,19 @@ use crate::single_broker::at_rate;
 
 const TOPIC: &str = "fleet";
 const CONNECTIONS: u32 = 8;
-/// The same load for all: how far a latency is that of the rate can be told only then.
+/// Messages per second. Every deployment gets the same rate, because only then are latencies comparable.
 const RATE_PER_BROKER: u32 = 500;
-/// Ticks of 10 ms are then 0.25 % of a core.
+/// Seconds of idle measurement. Over this time, one CPU tick of 10 ms is 0.25 % of a core.
 const IDLE_S: f64 = 4.0;
 
-/// Start, idle, load, stop; each round with new stores.
+/// Measures startup, idle use, load and shutdown. Each round uses new stores.
 pub fn brokers(session: &mut BenchRun, brokers: usize) {
     let all = [Kind::OneContainer, Kind::Processes, Kind::JavaContainer];
     let kinds = session.kinds(match brokers {
-        // There is nothing to share.
+        // With one broker, one process per broker is the same as one container.
         1 => &[Kind::OneContainer, Kind::JavaContainer],
-        // Java's takes half a minute to stop four brokers, a minute for eight; one and eight show how it grows.
+        // Skip Java, which needs half a minute to stop four brokers and a minute for eight. Its results for one and
+        // eight show the trend.
         4 => &all[..2],
         _ => &all,
     });
@@ -49,14 +50,15 @@ fn one_round(session: &BenchRun, kind: Kind, brokers: usize) -> MetricValues {
     let generator = arguments.generator();
     let mut deployment = Deployment::start(&session.plan(kind, brokers));
     let idle = deployment.idle(Duration::from_secs_f64(if arguments.quick { 1.0 } else { IDLE_S }));
-    // Idle figures come first, as an operator sees them.
+    // Warm up only after the idle measurement, which should show a freshly started server as an operator sees it.
     if kind == Kind::JavaContainer && !arguments.quick {
         until_steady(&generator, &deployment, TOPIC);
     }
     let mut sample = MetricValues::new();
     let broker_count = u32::try_from(brokers).unwrap();
     let rate = at_rate(RATE_PER_BROKER * broker_count);
-    // What a saturated load has written goes to the disk in the seconds after it, and takes processors from whoever is measured then.
+    // The saturated load runs last, because its writeback in the following seconds would take CPU from the next
+    // measurement.
     let loads = [
         ("sync_", Mode::Sync.options(CONNECTIONS)),
         ("rated_", rate),
@@ -68,7 +70,7 @@ fn one_round(session: &BenchRun, kind: Kind, brokers: usize) -> MetricValues {
         let load = client.send(TOPIC, 1024, CONNECTIONS, &options);
         sample.extend(load_metrics(prefix, load.as_ref()));
     }
-    #[expect(clippy::cast_precision_loss, reason = "a few hundred")]
+    #[expect(clippy::cast_precision_loss, reason = "thread counts are small")]
     let threads = idle.threads as f64;
     let others = [
         ("ready_s", deployment.ready.as_secs_f64()),
@@ -85,7 +87,7 @@ fn one_round(session: &BenchRun, kind: Kind, brokers: usize) -> MetricValues {
     sample
 }
 
-/// With SYNC_FLUSH and several sends in flight for each broker, and how many syncs that took.
+/// Measures SYNC_FLUSH with several sends in flight per broker, including the number of fsyncs.
 fn measure_sync_flush(session: &BenchRun, kind: Kind, brokers: usize) -> MetricValues {
     let arguments = &session.arguments;
     let generator = arguments.generator();

@@ -1,11 +1,12 @@
-//! A broker with a light load, alone and while another broker of its container is saturated.
+//! Noisy-neighbour scenarios: a lightly loaded broker, alone and while another broker in its container is saturated.
 //!
 //! ```text
-//! broker-0   500 messages/s, open loop            its p99: the row's figures
-//! broker-1.. one for each hog that is wanted      saturated in every second run
+//! broker-0   500 messages/s, open loop       its p99 is the row's result
+//! broker-1.. one per selected heavy load     saturated in every second run
 //! ```
 //!
-//! The same with a process for each broker shows what the machine does to the light load and its generator, whoever serves it.
+//! The same scenario with one process per broker shows how much the machine itself slows the light load and its
+//! generator, regardless of the server.
 
 use std::collections::BTreeMap;
 
@@ -17,30 +18,33 @@ use crate::results::{MetricValues, load_metrics};
 use crate::rows::{HeavyLoad, Mode, Scenario};
 
 const LIGHT_LOAD_OPTIONS: [&str; 6] = ["--mode", "async", "--inflight", "64", "--rate", "500"];
-/// The hog runs before the light load is counted, and after.
+/// The heavy load starts before the light load is measured and ends after it. These are the margins in seconds.
 const HEAVY_LEAD_S: f64 = 0.4;
 const HEAVY_OVERRUN_S: f64 = 1.1;
-/// What cold readers have for one run: about as much as they read in it. Java reads at less than a third of our rate.
+/// Backlog for one run of the cold readers, about as much as they can read in that run. Java reads at less than a third
+/// of mqcontainer's rate.
 const COLD_MESSAGES: u64 = 1 << 20;
 const COLD_MESSAGES_JAVA: u64 = 384 << 10;
-/// More than the three files that recovery reads, so that it does not read the backlog.
+/// Recovery reads the last three commit log files. Small files, and `LAST_FILES_BYTES` written after the backlog, keep
+/// it from loading the backlog into the page cache.
 const SMALL_FILES_CONF: &str = "mappedFileSizeCommitLog=67108864\n";
 const LAST_FILES_BYTES: u64 = 256 << 20;
 
-/// A container of one kind with a broker for each hog.
+/// A deployment with the lightly loaded broker and one more broker per heavy load.
 struct NeighbourSetup<'s> {
     session: &'s BenchRun,
     deployment: Deployment,
     heavy_loads: &'s [HeavyLoad],
 }
 
-/// All hogs in one container, one after the other. Cold readers come first, because loads of sends give full files back.
+/// Measures the heavy loads one after another in the same deployment. Cold readers go first, because the send loads
+/// discard full commit log files.
 pub fn measure(session: &mut BenchRun, heavy_loads: &[HeavyLoad]) {
     let mut heavy_loads = heavy_loads.to_vec();
     heavy_loads.sort_by_key(|heavy_load| *heavy_load != HeavyLoad::ColdReaders);
     let mut samples: BTreeMap<HeavyLoad, BTreeMap<Kind, Vec<MetricValues>>> = BTreeMap::new();
     for kind in session.kinds(&[Kind::OneContainer, Kind::Processes, Kind::JavaContainer]) {
-        // No goal is read from Java's cold readers, and its brokers would be stopped and started for them.
+        // Skip cold readers on Java by default: no goal depends on them, and they require a restart of the brokers.
         let skipped = |heavy_load: HeavyLoad| {
             kind == Kind::JavaContainer && heavy_load == HeavyLoad::ColdReaders && !session.arguments.full
         };
@@ -86,7 +90,8 @@ impl<'s> NeighbourSetup<'s> {
         setup
     }
 
-    /// Java's pages are mapped and leave the cache only with the process.
+    /// Writes the backlog and evicts it from the page cache. This needs a restart, because Java's mapped pages cannot
+    /// be evicted while it runs.
     fn fill_and_drop_page_cache(&mut self) {
         let generator = self.session.arguments.generator();
         let client = self.client(&generator, 0.0);
@@ -105,7 +110,7 @@ impl<'s> NeighbourSetup<'s> {
         if self.session.arguments.quick { messages / 4 } else { messages }
     }
 
-    /// The light load alone, then beside the hog.
+    /// Measures the light load alone, then next to the heavy load.
     fn round(&self, heavy_load: HeavyLoad, round: usize) -> MetricValues {
         let arguments = &self.session.arguments;
         let generator = arguments.generator();

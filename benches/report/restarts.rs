@@ -1,4 +1,4 @@
-//! Start and stop over many stored messages: after an orderly stop, and after a crash.
+//! Startup and shutdown times with many stored messages, after a graceful shutdown and after a crash.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use crate::results::MetricValues;
 use crate::rows::Scenario;
 
 const TOPIC: &str = "many";
-/// Small messages: as many as possible to recover from the bytes there are.
+/// Body size. Small messages maximize the number of messages to recover for a given store size.
 const BYTES: u32 = 100;
 
-/// One store grows from one size to the next; the sizes must ascend.
+/// Measures each store size in `millions`. The sizes must ascend, because one store grows from each size to the next.
 pub fn measure(session: &mut BenchRun, millions: &[u64]) {
     let mut samples: BTreeMap<u64, BTreeMap<Kind, Vec<MetricValues>>> = BTreeMap::new();
     let kinds =
@@ -38,7 +38,7 @@ fn grow(session: &BenchRun, kind: Kind, millions: &[u64], mut add: impl FnMut(u6
         let client = LoadRunner { generator: &generator, deployment: &deployment, warmup: 0.0, seconds: 0.0 };
         missing += client.fill(TOPIC, BYTES, (size - stored) * 1_000_000, &[]);
         stored = *size;
-        #[expect(clippy::cast_precision_loss, reason = "millions")]
+        #[expect(clippy::cast_precision_loss, reason = "message counts fit in both types")]
         let missing = ("messages_missing".to_owned(), missing as f64);
         let rounds = (0..session.arguments.restart_rounds(kind)).map(|_| {
             let mut metrics = restarts(&mut deployment);

@@ -1,4 +1,4 @@
-//! What came out: figures of every run of every server, by row, kept as JSON.
+//! Results of every round of every server, grouped by row and stored as JSON.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,36 +12,36 @@ use crate::harness::generator::Load;
 use crate::harness::machine::{Machine, load_average};
 use crate::harness::output::median;
 
-/// Numbers by name; the unit is the end of the name.
+/// Metric values by name. The suffix of a name is its unit.
 pub type MetricValues = BTreeMap<String, f64>;
 
-/// One call of the bench.
+/// One invocation of the benchmark.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Run {
     #[serde(flatten)]
     pub machine: Machine,
-    /// What it was called with.
+    /// Command-line arguments.
     pub command: String,
     pub rounds: usize,
     pub seconds: f64,
-    /// Of the minute before.
+    /// One-minute load average before the run.
     pub load_average: f64,
-    /// What did not come out, and why.
+    /// Measurements that failed, each with its reason.
     #[serde(default)]
     pub failures: Vec<String>,
 }
 
-/// One row.
+/// Samples of one scenario.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Row {
     pub name: String,
-    /// Index of its run.
+    /// Index in `Results::runs` of the run that measured this row.
     pub run: usize,
     /// One entry for each round.
     pub samples: BTreeMap<Kind, Vec<MetricValues>>,
 }
 
-/// All rows ever measured into one file; measuring a row again replaces it.
+/// Contents of performance.json, accumulated over runs. Measuring a row again replaces it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Results {
     pub runs: Vec<Run>,
@@ -62,7 +62,7 @@ impl Run {
 }
 
 impl Results {
-    /// Empty when nothing was measured yet.
+    /// Reads the saved results, or returns empty results if there are none.
     pub fn read(out: &Path) -> Results {
         let text = fs::read(out.join("bench/performance.json")).unwrap_or_default();
         if text.is_empty() { Results::default() } else { serde_json::from_slice(&text).unwrap() }
@@ -73,20 +73,20 @@ impl Results {
         self.runs.push(run);
     }
 
-    /// A row of the last run.
+    /// Adds or replaces a row and attributes it to the latest run.
     pub fn add(&mut self, name: &str, samples: BTreeMap<Kind, Vec<MetricValues>>) {
         let run = self.runs.len() - 1;
         self.rows.retain(|row| row.name != name);
         self.rows.push(Row { name: name.to_owned(), run, samples });
     }
 
-    /// Of the last run.
+    /// Records a failure of the latest run.
     pub fn add_failure(&mut self, failure: String) {
         let run = self.runs.len() - 1;
         self.runs[run].failures.push(failure);
     }
 
-    /// Without the runs that have no row left.
+    /// Saves the results, omitting runs that no row refers to.
     pub fn write(&self, out: &Path) {
         let mut kept = self.clone();
         kept.forget_unused_runs();
@@ -102,13 +102,14 @@ impl Results {
         self.runs = used.iter().map(|run| self.runs[*run].clone()).collect();
     }
 
-    /// The median of a figure; `None` when it was not measured.
+    /// Returns the median of a metric, or `None` if it was not measured.
     pub fn median(&self, row: &str, kind: Kind, metric: &str) -> Option<f64> {
         let row = self.rows.iter().find(|known| known.name == row)?;
         median(row.samples.get(&kind)?.iter().filter_map(|metrics| metrics.get(metric).copied()).collect())
     }
 
-    /// Requests that failed in all rounds together, and rounds of which nothing came: the middle of three hides the one that failed.
+    /// Describes the total number of failed requests and of rounds without a result. It uses sums because a median
+    /// would hide a single failing round.
     pub fn failed(&self, row: &str, kind: Kind) -> Option<String> {
         let row = self.rows.iter().find(|known| known.name == row)?;
         let rounds = row.samples.get(&kind)?;
@@ -117,23 +118,23 @@ impl Results {
         Some(if broken == 0 { format!("{requests:.0}") } else { format!("{requests:.0} and {broken} whole rounds") })
     }
 
-    /// The median of one kind over that of another.
+    /// Returns the median of one deployment kind divided by that of another.
     pub fn ratio(&self, row: &str, metric: &str, numerator: Kind, denominator: Kind) -> Option<f64> {
         let denominator = self.median(row, denominator, metric).filter(|value| *value > 0.0)?;
         Some(self.median(row, numerator, metric)? / denominator)
     }
 }
 
-/// Of a load that read a backlog of so many messages, and how many of them it did not find.
+/// Returns the metrics of a load that read a backlog of `backlog` messages, including how many it did not find.
 pub fn read_metrics(load: Option<&Load>, backlog: u64) -> MetricValues {
     let mut metrics = load_metrics("", load);
-    #[expect(clippy::cast_precision_loss, reason = "millions")]
+    #[expect(clippy::cast_precision_loss, reason = "message counts fit in both types")]
     let missing = load.map(|load| (backlog as f64 - load.messages).max(0.0));
     metrics.extend(missing.map(|missing| ("messages_missing".to_owned(), missing)));
     metrics
 }
 
-/// All numbers of a load under their names, with a prefix; nothing of one that failed.
+/// Returns a load's metrics with `prefix` before each name, or no metrics if the load failed.
 pub fn load_metrics(prefix: &str, load: Option<&Load>) -> MetricValues {
     let Some(load) = load else { return MetricValues::new() };
     let all = [

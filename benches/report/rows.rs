@@ -1,57 +1,57 @@
-//! What is measured: one row each, with a name that `--rows` selects by.
+//! Benchmark scenarios. Each is one row of the report and has a name that `--rows` can select.
 
-/// One row.
+/// A measurement that fills one row of the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// As many sends as are answered.
+    /// Sends as fast as the broker responds (closed loop).
     Send { mode: Mode, bytes: u32, connections: u32, sync_flush: bool },
     /// Sends at a fixed rate, open loop.
     Rate { per_s: u32, sync_flush: bool },
     /// A producer at a fixed rate and a consumer at the tail.
     Tail { per_s: u32 },
-    /// Reading what is in the page cache. The messages of a queue lie side by side, as a batch leaves them, or mixed with those of
-    /// seven others, as producers do that send one by one.
+    /// Reading a backlog from the page cache. A queue's messages are either adjacent in the commit log, as batches
+    /// leave them, or `mixed` with those of seven other queues, as single sends leave them.
     CatchUp { bytes: u32, mixed: bool },
-    /// Reading what is not.
+    /// Reading a backlog that is not in the page cache.
     Cold,
     /// Several brokers in one process and in a process each.
     Brokers { brokers: usize },
     /// One broker saturated, its neighbour with a light load.
     Neighbour { heavy_load: HeavyLoad },
-    /// Over so many stored messages.
+    /// Startup and shutdown with this many million stored messages.
     Start { millions: u64 },
 }
 
 /// What saturates a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HeavyLoad {
-    /// As many sends as are answered.
+    /// Producers that send as fast as the broker responds.
     Producers,
-    /// The same, each answered after a sync.
+    /// Producers that send as fast as a SYNC_FLUSH broker responds.
     SyncFlush,
-    /// Reading what is not in the page cache.
+    /// Consumers that read a backlog that is not in the page cache.
     ColdReaders,
 }
 
-/// How sends follow each other.
+/// Send mode of the producers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// One in flight on each connection.
+    /// One send in flight on each connection.
     Sync,
-    /// About a thousand in flight on all connections together.
+    /// About a thousand sends in flight over all connections.
     Async,
-    /// As `Sync`, but each with many messages.
+    /// One batch of messages in flight on each connection.
     Batch,
 }
 
-/// In flight of all connections together, in mode async. More makes Java answer SYSTEM_BUSY.
+/// Total sends in flight in async mode. With more, the Java broker returns SYSTEM_BUSY.
 const INFLIGHT: u32 = 1024;
-/// Messages of a batch.
+/// Number of messages per batch.
 pub const BATCH: u32 = 32;
 const SIZES: [u32; 3] = [128, 1024, 16 * 1024];
 const CONNECTIONS: [u32; 3] = [1, 16, 256];
 
-/// All rows in the order of the page.
+/// Returns all scenarios in report order.
 pub fn all() -> Vec<Scenario> {
     let mut rows = Vec::new();
     for sync_flush in [false, true] {
@@ -90,7 +90,8 @@ impl Scenario {
         }
     }
 
-    /// Whether it runs on the three warm servers, and with which flush.
+    /// Returns whether the scenario uses SYNC_FLUSH, or `None` if it does not run on the shared, warmed-up single
+    /// brokers.
     pub fn single_broker_sync_flush(self) -> Option<bool> {
         match self {
             Scenario::Send { sync_flush, .. } | Scenario::Rate { sync_flush, .. } => Some(sync_flush),
@@ -99,7 +100,7 @@ impl Scenario {
         }
     }
 
-    /// Rows that goals are read from.
+    /// Returns whether the scenario is measured for longer because goals depend on it.
     pub fn is_goal(self) -> bool {
         match self {
             Scenario::Send { mode, bytes, connections, .. } => {
@@ -110,8 +111,8 @@ impl Scenario {
         }
     }
 
-    /// Rows that only `--full` measures: what they say can be told from rows beside them, which have the same size, the same
-    /// number of connections or the same flush.
+    /// Returns whether only `--full` measures this scenario. Its result can be inferred from scenarios with the same
+    /// size, connection count or flush mode.
     pub fn is_detail(self) -> bool {
         match self {
             Scenario::Send { mode, bytes, connections, sync_flush } => {
@@ -123,7 +124,7 @@ impl Scenario {
         }
     }
 
-    /// Rows of `--quick`: one of each kind.
+    /// Returns whether `--quick` includes this scenario. It runs a sample of each kind.
     pub fn is_quick(self) -> bool {
         match self {
             Scenario::Send { bytes, connections, .. } => bytes == 1024 && connections == 16,
@@ -139,7 +140,7 @@ impl Scenario {
 impl HeavyLoad {
     pub const ALL: [HeavyLoad; 3] = [HeavyLoad::Producers, HeavyLoad::SyncFlush, HeavyLoad::ColdReaders];
 
-    /// The row's name.
+    /// Returns the name of this load's row in the report.
     pub fn row(self) -> &'static str {
         match self {
             HeavyLoad::Producers => "neighbour/producers",
@@ -148,7 +149,7 @@ impl HeavyLoad {
         }
     }
 
-    /// Who it is, after "saturated by".
+    /// Returns the description that follows "saturated by" in the report.
     pub fn name(self) -> &'static str {
         match self {
             HeavyLoad::Producers => "producers",
@@ -167,7 +168,7 @@ impl Mode {
         }
     }
 
-    /// As options of `mqcontainer bench send`.
+    /// Returns the options of `mqcontainer bench send` for this mode.
     pub fn options(self, connections: u32) -> Vec<String> {
         match self {
             Mode::Sync => Vec::new(),

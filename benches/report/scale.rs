@@ -1,11 +1,11 @@
-//! What `cargo bench --bench scale` measured, as far as a goal is read from it.
+//! Reader for the results of `cargo bench --bench scale` that a goal depends on.
 
 use std::fs;
 use std::path::Path;
 
 use serde::Deserialize;
 
-/// docs/benchmarks/bench/scale.json, the part that is read.
+/// The required fields of docs/benchmarks/bench/scale.json.
 #[derive(Debug, Deserialize)]
 struct Report {
     quick: bool,
@@ -14,15 +14,15 @@ struct Report {
     figures: Vec<MetricMedian>,
 }
 
-/// "topics: CPU of async sends, 10000" and the same of one topic.
+/// Median of one metric. Its name ends with the topic count, as in "topics: CPU of async sends, 10000".
 #[derive(Debug, Deserialize)]
 struct MetricMedian {
     name: String,
     median: f64,
 }
 
-/// CPU of a send to 10,000 topics with 4 queues, as a multiple of the same with one topic; the worst of the ways to send. `None`
-/// when that was not measured.
+/// Returns the CPU time per send with 10,000 topics of 4 queues as a multiple of that with one topic, for the worst
+/// send mode. Returns `None` if that was not measured.
 pub fn multiple_of_one_topic(out: &Path) -> Option<f64> {
     let text = fs::read(out.join("bench/scale.json")).ok()?;
     let report: Report = serde_json::from_slice(&text).ok()?;

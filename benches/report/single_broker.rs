@@ -1,4 +1,4 @@
-//! One broker of each kind, all warm; while one is measured the others stand still.
+//! Single-broker scenarios. One warmed-up broker of each kind runs, and the others are suspended while one is measured.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -12,28 +12,29 @@ use crate::results::{MetricValues, load_metrics, read_metrics};
 use crate::rows::{Mode, Scenario};
 
 const ALL: [Kind; 3] = [Kind::OneContainer, Kind::JavaContainer, Kind::Floor];
-/// The floor stores but does not read.
+/// Servers that support reading. The baseline server only stores messages.
 const READERS: [Kind; 2] = [Kind::OneContainer, Kind::JavaContainer];
-/// What a server that stood still has to catch up with before it is measured.
+/// Time for a resumed server to catch up on overdue work before it is measured.
 const SETTLE_TIME: Duration = Duration::from_millis(150);
 const TOPIC: &str = "report";
-/// Bytes of bodies that reading is measured with.
+/// Total body size of the backlog in read scenarios.
 const BACKLOG_BYTES: u64 = 320 << 20;
-/// Reads of a message cost so little that CPU ticks of 10 ms would be seen.
+/// Limit on the backlog's message count. It is high because a read is so cheap that the 10 ms CPU tick would distort a
+/// shorter run.
 const BACKLOG_MESSAGES_MAX: u64 = 1_000_000;
 
-/// Reads of a backlog until it must be complete.
+/// Number of attempts to read the complete backlog before giving up.
 const DRAIN_ATTEMPTS: usize = 5;
-/// Large messages are few: a million reads of them would take too long.
+/// Limit on warm-up passes over the backlog. With few large messages, reaching a million reads would take too long.
 const WARMUP_DRAINS_MAX: usize = 10;
 
-/// Brokers that take turns.
+/// Deployments that are measured alternately.
 struct AlternatingServers {
     deployments: Vec<Deployment>,
 }
 
 impl AlternatingServers {
-    /// Without those that do not start.
+    /// Starts and suspends one deployment per kind, omitting those that fail to start.
     fn start(session: &mut BenchRun, kinds: &[Kind], plan: impl Fn(Plan) -> Plan) -> AlternatingServers {
         let kinds = session.kinds(kinds);
         let mut start = |kind: Kind| {
@@ -47,7 +48,7 @@ impl AlternatingServers {
         AlternatingServers { deployments: kinds.into_iter().filter_map(&mut start).collect() }
     }
 
-    /// One after the other, so that each has the machine for itself; without those that fail.
+    /// Runs `work` on one deployment at a time, so that each has the whole machine. Drops the deployments that fail.
     fn prepare(&mut self, session: &mut BenchRun, mut work: impl FnMut(&BenchRun, &mut Deployment)) {
         self.deployments.retain_mut(|deployment| {
             let prepared = session.attempt(&format!("rows on {}", deployment.kind.name()), |session| {
@@ -59,7 +60,7 @@ impl AlternatingServers {
         });
     }
 
-    /// The row: one server after the other, in each of the rounds. One that fails is left out from then on.
+    /// Measures one scenario on each server in every round. A server that fails is excluded from then on.
     fn alternate(
         &mut self,
         session: &mut BenchRun,
@@ -86,7 +87,7 @@ impl AlternatingServers {
     }
 }
 
-/// Every path that is measured later; Java's brokers get as much load as their compilers need.
+/// Exercises the send paths that are measured later. Java brokers get enough load for JIT compilation.
 fn warm_up(session: &BenchRun, deployment: &mut Deployment) {
     let arguments = &session.arguments;
     let is_java = deployment.kind == Kind::JavaContainer && !arguments.quick;
@@ -101,7 +102,7 @@ fn warm_up(session: &BenchRun, deployment: &mut Deployment) {
     }
 }
 
-/// All rows that run on warm brokers with one way to flush.
+/// Measures the scenarios that run on warmed-up brokers with the given flush mode.
 pub fn measure(session: &mut BenchRun, sync_flush: bool, rows: &[Scenario]) {
     let (send_rows, reading): (Vec<Scenario>, Vec<Scenario>) =
         rows.iter().partition(|work| matches!(work, Scenario::Send { .. } | Scenario::Rate { .. }));
@@ -146,13 +147,15 @@ fn reads(session: &mut BenchRun, servers: &mut AlternatingServers, work: Scenari
     }
 }
 
-/// Open loop with room for a stall: as many lanes as would be waiting after a second of it, within bounds.
+/// Returns the generator options for an open loop at `per_s`. The in-flight limit covers a stall of one second, within
+/// bounds.
 pub fn at_rate(per_s: u32) -> Vec<String> {
     let inflight = (per_s / 16).clamp(16, 256);
     ["--mode", "async", "--inflight", &inflight.to_string(), "--rate", &per_s.to_string()].map(str::to_owned).into()
 }
 
-/// The consumer's figures: CPU holds the sends too, latency is from the moment a send was due to the message's arrival.
+/// Measures a consumer at the tail of a queue. CPU time includes the sends, and latency runs from when a send was due
+/// until the message arrives.
 fn tail(session: &mut BenchRun, servers: &mut AlternatingServers, work: Scenario, per_s: u32) {
     let arguments = session.arguments.clone();
     let generator = arguments.generator();
@@ -188,8 +191,9 @@ fn catch_up(session: &mut BenchRun, servers: &mut AlternatingServers, work: Scen
     });
 }
 
-/// A message can be read only some time after it was acknowledged. Java's brokers read a million at least, until their code is compiled.
-#[expect(clippy::cast_precision_loss, reason = "a million")]
+/// Waits until the whole backlog is readable, which happens some time after it was acknowledged. Java brokers also
+/// serve up to a million reads or more as JIT warm-up.
+#[expect(clippy::cast_precision_loss, reason = "message counts fit in both types")]
 fn await_all(client: &LoadRunner<'_>, topic: &str, messages: u64, quick: bool) {
     let wanted = if client.deployment.kind.is_java() && !quick { 1e6 } else { 0.0 };
     let (mut sum, mut attempt, mut all) = (0.0, 0, false);
@@ -210,9 +214,9 @@ fn backlog(bytes: u32, quick: bool) -> u64 {
     if quick { messages / 8 } else { messages }
 }
 
-/// Java's pages are mapped and leave the cache only with the process, so all brokers are started again over stores that were
-/// dropped from it. Files are small and more than three are filled after the backlog, because recovery reads the last
-/// three.
+/// Measures reads of a backlog that is not in the page cache. All brokers are restarted for the eviction, because
+/// Java's mapped pages stay cached while it runs. Recovery reads the last three commit log files, so files are small
+/// and more than three are filled after the backlog.
 pub fn cold(session: &mut BenchRun) {
     const SMALL_FILES: &str = "mappedFileSizeCommitLog=67108864\n";
     let arguments = session.arguments.clone();
@@ -240,7 +244,7 @@ pub fn cold(session: &mut BenchRun) {
 /// More than the three files of 64 MiB that recovery reads.
 const LAST_FILES_BYTES: u64 = 256 << 20;
 
-/// With messages that nobody reads.
+/// Fills the last commit log files with messages that are never consumed.
 fn fill_last_files(generator: &std::path::Path, deployment: &Deployment) {
     let client = LoadRunner { generator, deployment, warmup: 0.0, seconds: 0.0 };
     client.fill(TOPIC, 16 * 1024, LAST_FILES_BYTES / (16 * 1024), &[]);

@@ -1,4 +1,4 @@
-//! Clients that `mqcontainer bench` has no use for.
+//! Client requests that `mqcontainer bench` does not offer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use mqcontainer::remoting::{Client, Limits, Transport};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where the only broker listens.
+/// Returns the address of the only registered broker.
 pub fn broker_address(namesrv: &str) -> String {
     with_client(async |client| address(client, namesrv).await)
 }
 
-/// An offset for every queue of topic "t" from each group, one after the other.
+/// Commits an offset for every queue of topic "t" in each group, sequentially.
 pub fn commit(namesrv: &str, groups: u32, queues: u32) {
     with_client(async |client| {
         let address = address(client, namesrv).await;

@@ -1,23 +1,25 @@
-//! Many of everything: topics, consumer groups, connections, brokers in a process; what each costs.
+//! Scalability benchmark: the cost of many topics, consumer groups, connections and brokers in one process.
 //!
 //! ```text
-//! topics       a broker with one topic and a broker with --topics: the same sends in turns; stop, start, kill -9, start
-//! groups       offsets of --groups groups in one broker: commits, their file, memory, start
-//! connections  --idle connections that say nothing, with the same sends beside and without them
-//! brokers      --brokers in one process, idle
-//! scrapes      pages of metrics: sends beside them, and a page of 100 brokers with 600 topics each
+//! topics       the same sends, alternating between brokers with one topic and with --topics; stop, start, kill -9, start
+//! groups       offsets of --groups groups in one broker: commits, the offset file, memory, startup
+//! connections  the same sends with and without --idle idle connections
+//! brokers      --brokers idle brokers in one process
+//! scrapes      sends during /metrics scrapes, and a scrape of 100 brokers with 600 topics each
 //!      v
-//! figures by name, one list for each round -> medians -> table, docs/benchmarks/bench/scale.json, docs/benchmarks/bench/scale.svg
+//! samples by metric name -> medians -> table, docs/benchmarks/bench/scale.json, docs/benchmarks/bench/scale.svg
 //! ```
 //!
-//!     cargo bench --bench scale                    about ten minutes; docs/benchmarks/scale.md says what the figures mean
-//!     cargo bench --bench scale -- --quick         one short round
-//!     cargo bench --bench scale -- --parts topics  only some of them
+//! ```text
+//! cargo bench --bench scale                    about ten minutes; docs/benchmarks/scale.md explains the results
+//! cargo bench --bench scale -- --quick         two short rounds
+//! cargo bench --bench scale -- --parts topics  only the listed parts
+//! ```
 //!
-//! CPU is the server's user and system time from /proc, so it says more on a busy machine than times do.
+//! CPU is the server's user and system time from /proc. On a busy machine it is more reliable than elapsed time.
 
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot continue panics")]
 
 mod clients;
 #[path = "../harness/mod.rs"]
@@ -35,7 +37,7 @@ use clap::Parser;
 use harness::deployment::{Deployment, Group, Kind, Plan};
 use results::{MetricValues, Report};
 
-/// What many topics, groups, connections and brokers cost
+/// Measures the cost of many topics, groups, connections and brokers
 #[derive(Parser, Clone, Debug)]
 pub struct Arguments {
     /// Topics of the large broker
@@ -47,28 +49,29 @@ pub struct Arguments {
     /// Consumer groups
     #[arg(long, default_value_t = 1_000)]
     groups: u32,
-    /// Connections that say nothing
+    /// Number of idle connections
     #[arg(long, default_value_t = 5_000)]
     idle: u32,
     /// Brokers in one process
     #[arg(long, default_value_t = 16)]
     brokers: usize,
-    /// Turns of each load; medians are reported
+    /// Rounds of each load; medians are reported
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Measured seconds of a turn
+    /// Measured seconds per round
     #[arg(long, default_value_t = 6.0)]
     seconds: f64,
-    /// Seconds of load before that
+    /// Seconds of warm-up load before each measurement
     #[arg(long, default_value_t = 1.0)]
     warmup: f64,
-    /// Seconds of load on the large broker before its first turn, so that its queues have files and its tables their size
+    /// Seconds of load before the first round, so that the large broker's queue files exist and its tables are fully
+    /// grown
     #[arg(long, default_value_t = 40.0)]
     settling: f64,
     /// Two short rounds
     #[arg(long)]
     quick: bool,
-    /// Of topics, groups, connections, brokers, scrapes
+    /// Parts to run: topics, groups, connections, brokers, scrapes
     #[arg(
         long,
         value_delimiter = ',',
@@ -76,7 +79,7 @@ pub struct Arguments {
         default_value = "topics,groups,connections,brokers,scrapes"
     )]
     parts: Vec<String>,
-    /// Lines for every broker's configuration, to try settings ("\n" between them)
+    /// Extra configuration lines for every broker, separated by "\n"
     #[arg(long, default_value = "")]
     conf: String,
     /// The server to measure instead of this build's
@@ -144,7 +147,7 @@ fn memory(deployment: &Deployment) -> f64 {
     deployment.memory_mib()
 }
 
-/// CPU of the servers while `work` runs, and how long it ran.
+/// Runs `work` and returns the servers' CPU time, the elapsed time and its result.
 fn cpu_of<T>(deployment: &Deployment, work: impl FnOnce() -> T) -> (Duration, Duration, T) {
     let (started_at, before) = (Instant::now(), deployment.usage());
     let result = work();
@@ -160,7 +163,8 @@ fn groups(arguments: &Arguments, metrics: &mut MetricValues) {
         cpu_of(&deployment, || clients::commit(&deployment.namesrv, arguments.groups, arguments.queues));
     metrics.add("groups: CPU of a commit", "us", cpu.as_secs_f64() * 1e6 / f64::from(commits));
     metrics.add("groups: time of all commits", "s", elapsed.as_secs_f64());
-    // The file is written every 5 s (flushConsumerOffsetInterval) when something has changed.
+    // Wait for the consumer offset file, which is written every 5 s (flushConsumerOffsetInterval) if offsets have
+    // changed.
     std::thread::sleep(Duration::from_secs(6));
     metrics.add("groups: memory for one", "KiB", (memory(&deployment) - before) * 1024.0 / f64::from(arguments.groups));
     let (cpu, ..) = cpu_of(&deployment, || {

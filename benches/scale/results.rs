@@ -1,4 +1,4 @@
-//! What came out: samples by name, medians, the table and the files.
+//! Results of the scalability benchmark: samples, medians, the printed table and the output files.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -10,11 +10,11 @@ use crate::harness::chart::{BarPanel, Chart, LESS_IS_BETTER, default_legend};
 use crate::harness::machine::{self, Machine};
 use crate::harness::output::{format_number, median, publish};
 
-/// In the order of their first samples.
+/// All metrics, in the order in which they were first recorded.
 #[derive(Default)]
 pub struct MetricValues(Vec<MetricSamples>);
 
-/// One figure.
+/// Samples of one metric and their median.
 #[derive(Clone, Debug, Serialize)]
 pub struct MetricSamples {
     pub name: String,
@@ -34,13 +34,13 @@ impl MetricValues {
     }
 }
 
-/// All of it.
+/// Complete results of one benchmark run.
 #[derive(Serialize)]
 pub struct Report {
     #[serde(flatten)]
     machine: Machine,
     command: String,
-    /// With it times are worth little, and CPU somewhat more.
+    /// A high load average makes elapsed times unreliable, and CPU times somewhat less so.
     load_average_at_end: f64,
     quick: bool,
     topics: u32,
@@ -71,7 +71,7 @@ impl Report {
         self.figures.iter().find(|metric| metric.name == name).map(|metric| metric.median)
     }
 
-    /// Many topics' figure as a multiple of one topic's.
+    /// Returns a metric with many topics as a multiple of its value with one topic.
     fn ratio(&self, label: &str) -> Option<f64> {
         Some(self.median(&format!("topics: {label}, {}", self.topics))? / self.median(&format!("topics: {label}, 1"))?)
     }

@@ -1,4 +1,4 @@
-//! What a page of metrics costs: the longest send beside it, its bytes, and the memory that it takes.
+//! Cost of a `/metrics` scrape: its effect on send latency, its response size and its memory use.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -10,10 +10,10 @@ use crate::{Arguments, as_f64, memory};
 
 /// Topics of the broker whose sends are measured.
 const TOPICS: u32 = 2_000;
-/// The large page.
+/// Number of brokers in the large scrape.
 const BROKERS: usize = 100;
 const TOPICS_PER_BROKER: u32 = 600;
-/// As a Prometheus that looks often.
+/// Simulates a Prometheus server that scrapes frequently.
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -25,7 +25,7 @@ pub fn measure(arguments: &Arguments, metrics: &mut MetricValues) {
 fn scrape_during_sends(arguments: &Arguments, metrics: &mut MetricValues) {
     let deployment = Deployment::start(&arguments.plan(1));
     topics::create(arguments, &deployment, "t", TOPICS);
-    // All queues have their files then.
+    // Send to every queue, so that all consume queue files exist.
     topics::fill(arguments, &deployment, TOPICS, TOPICS * arguments.queues);
     for _ in 0..arguments.rounds {
         for (name, is_scraped) in [("without a page", false), ("beside a page each second", true)] {
@@ -53,7 +53,7 @@ fn large_scrape(arguments: &Arguments, metrics: &mut MetricValues) {
     let deployment = Deployment::start(&arguments.plan(BROKERS));
     let one_queue = Arguments { queues: 1, ..arguments.clone() };
     topics::create(&one_queue, &deployment, "t", TOPICS_PER_BROKER);
-    // Each topic has a message then, and all of its series.
+    // Send a message to each topic, so that all of its metric series exist.
     topics::fill(&one_queue, &deployment, TOPICS_PER_BROKER, u32::try_from(BROKERS).unwrap() * TOPICS_PER_BROKER);
     metrics.add("scrapes: memory before a large page", "MiB", memory(&deployment));
     for (name, is_gzip) in [("as text", false), ("packed", true)] {

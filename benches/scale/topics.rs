@@ -1,4 +1,4 @@
-//! One topic against many, in turns.
+//! Comparison of a broker with one topic and a broker with many, measured alternately.
 
 use std::time::{Duration, Instant};
 
@@ -12,9 +12,9 @@ use crate::{Arguments, cpu_of, descriptors, memory};
 pub enum Mode {
     /// 16 connections with one request in flight.
     Sync,
-    /// 8 connections with 64.
+    /// 8 connections with 64 requests in flight on each.
     Async,
-    /// 2,000 a second, whatever the broker does: one that waits has its age.
+    /// Open loop at 2,000 messages per second. The latency of a delayed send includes the time it waited.
     Steady,
 }
 
@@ -65,7 +65,7 @@ pub fn measure(arguments: &Arguments, metrics: &mut MetricValues) {
     restarts(arguments, metrics, &mut many);
 }
 
-/// Stop and start, then load, a crash and the start after it.
+/// Measures a graceful restart, then a restart after a crash that follows a load.
 fn restarts(arguments: &Arguments, metrics: &mut MetricValues, many: &mut Deployment) {
     metrics.add("topics: stop", "s", many.stop_brokers().as_secs_f64());
     many.start_brokers();
@@ -79,13 +79,13 @@ fn restarts(arguments: &Arguments, metrics: &mut MetricValues, many: &mut Deploy
     metrics.add("topics: ready after kill -9", "s", many.ready.as_secs_f64());
 }
 
-/// The topics are there when this returns, each with one message at most.
+/// Creates the topics, leaving at most one message in each.
 pub fn create(arguments: &Arguments, deployment: &Deployment, topic: &str, topics: u32) {
     let count = ["--warmup", "0s", "--messages", "1", "--duration", "600s"].map(str::to_owned);
     run(arguments, deployment, topic, topics, &count);
 }
 
-/// 1 KiB sends to all queues in turn.
+/// Sends 1 KiB messages to all queues round-robin.
 pub fn send(arguments: &Arguments, deployment: &Deployment, topic: &str, topics: u32, mode: Mode) -> Load {
     let mut options: Vec<String> =
         ["--warmup", &millis(arguments.warmup), "--duration", &millis(arguments.seconds)].map(str::to_owned).into();
@@ -102,7 +102,7 @@ fn load(mode: Mode) -> Vec<String> {
     options.iter().map(|option| (*option).to_owned()).collect()
 }
 
-/// So many messages to all queues in turn.
+/// Sends `messages` messages to all queues round-robin.
 pub fn fill(arguments: &Arguments, deployment: &Deployment, topics: u32, messages: u32) {
     let messages = messages.to_string();
     let mut options = ["--warmup", "0s", "--duration", "600s", "--messages", &messages].map(str::to_owned).to_vec();
@@ -110,13 +110,14 @@ pub fn fill(arguments: &Arguments, deployment: &Deployment, topics: u32, message
     run(arguments, deployment, "t", topics, &options);
 }
 
-/// Makes the files of all queues, which is paid once in their lives, and lets the first settling pass.
+/// Brings both brokers to a steady state: creates all consume queue files, a one-time cost, and waits for their first
+/// periodic flush.
 fn settle(arguments: &Arguments, one: &Deployment, many: &Deployment) {
     for (deployment, topics) in [(one, 1), (many, arguments.topics)] {
         fill(arguments, deployment, topics, arguments.topics * arguments.queues * 2);
     }
     let started_at = Instant::now();
-    // Consume queues are settled every 60 s.
+    // Consume queues are flushed every 60 s.
     let min_wait = Duration::from_secs(60);
     while started_at.elapsed() < min_wait {
         std::thread::sleep(Duration::from_millis(500));
@@ -138,10 +139,10 @@ fn run(arguments: &Arguments, deployment: &Deployment, topic: &str, topics: u32,
     ];
     options.extend(shared.concat().into_iter().map(str::to_owned));
     options.extend_from_slice(extra_options);
-    Generator::start(&program, deployment.directory(), "load", &options).load().expect("a load that works")
+    Generator::start(&program, deployment.directory(), "load", &options).load().expect("the load generator failed")
 }
 
-/// Growth for each, in KiB.
+/// Returns the memory growth per item in KiB, given totals in MiB.
 fn kib_per_item(before: f64, after: f64, count: u32) -> f64 {
     (after - before) * 1024.0 / f64::from(count)
 }

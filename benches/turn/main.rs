@@ -1,14 +1,17 @@
-//! What a message costs one broker, and how much of that is its one task's, which no number of cores makes faster.
+//! Benchmark of a broker's CPU time per message, and of the part spent in turns (the batches of the broker's actor).
+//! The actor is a single task, so more cores cannot speed that part up.
 //!
-//!     cargo bench --bench turn                      about 2 minutes
-//!     cargo bench --bench turn -- --before FILE     in turns with another build of this program
-//!     cargo bench --bench turn -- --java            and with a warm Java broker (needs java and mvn)
+//! ```text
+//! cargo bench --bench turn                      about 2 minutes
+//! cargo bench --bench turn -- --before FILE     alternates with another build of mqcontainer
+//! cargo bench --bench turn -- --java            adds a warmed-up Java broker (needs java and mvn)
+//! ```
 //!
-//! A share is the median of those of the rounds, as the machine's speed changes between them.
-//! The time of the turns is that of `/metrics`. It is time on the clock, so it holds what the kernel gave to others meanwhile.
+//! Each share is the median of the per-round ratios, because the machine's speed varies between rounds. Turn time comes
+//! from `/metrics`. It is wall time, so it includes time in which the kernel ran other threads.
 
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot continue panics")]
 
 #[path = "../harness/mod.rs"]
 mod harness;
@@ -28,19 +31,19 @@ use harness::output::{format_number, median};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqcontainer");
 const TOPIC: &str = "turn";
-/// Messages that are there to be pulled.
+/// Number of messages stored in advance for the pull load.
 const BACKLOG: f64 = 1e6;
 
-/// What a message costs one broker and its turn
+/// Measures a broker's CPU time per message and the part spent in its actor
 #[derive(Parser)]
 struct Arguments {
-    /// Turns of each server
+    /// Rounds per server
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Another build of the program
+    /// Another mqcontainer binary to compare with
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
-    /// Java's broker too, where there is little to do
+    /// Also measure the Java broker, under the low load only
     #[arg(long)]
     java: bool,
     /// Passed by cargo
@@ -48,13 +51,13 @@ struct Arguments {
     bench: bool,
 }
 
-/// Puts a load on a broker; how many messages that was.
+/// Applies a load to a broker and returns the number of messages.
 type Load = fn(&Deployment) -> f64;
 
 const LOW_LOAD: &str = "2,000 sends/s with a waiting consumer";
 const BATCH: &str = "in a batch of 64";
 
-/// The light ones first: what floods leave to be done would be counted for them.
+/// Light loads come first, because the background work left by a flood would otherwise be attributed to them.
 const LOADS: [(&str, Load); 5] = [
     (LOW_LOAD, |broker| {
         let consumer = consume(broker, "--connections 1 --from last --duration 4s");
@@ -74,7 +77,8 @@ fn start(broker: &Deployment, line: &str) -> Generator {
     Generator::start(Path::new(PROGRAM), broker.directory(), arguments[0], &arguments)
 }
 
-/// As a new group: a known one would go on where it was, so each side would read something else, and at last nothing.
+/// Starts a consumer in a new group. An existing group would resume at its offset, so each server would read different
+/// messages, and eventually none.
 fn consume(broker: &Deployment, line: &str) -> Generator {
     static GROUPS: AtomicUsize = AtomicUsize::new(0);
     start(broker, &format!("consume --group g{} {line}", GROUPS.fetch_add(1, Ordering::Relaxed)))
@@ -89,7 +93,7 @@ fn deploy(kind: Kind, server: PathBuf) -> Deployment {
     let conf = "waitTimeMillsInSendQueue=10000".to_owned();
     let broker =
         Deployment::start(&Plan { kind, brokers: 1, group: Group::Masters, server, java, sync_flush: false, conf });
-    // It makes the topic, for which a cold Java broker needs a while.
+    // This first load creates the topic, which takes a while on a cold Java broker.
     messages(start(&broker, "send --connections 1 --duration 2s"));
     if kind.is_java() {
         generator::until_steady(Path::new(PROGRAM), &broker, TOPIC);
@@ -106,7 +110,7 @@ fn deploy(kind: Kind, server: PathBuf) -> Deployment {
     broker
 }
 
-/// Microseconds for a message: of CPU, and of turns where they are counted.
+/// Returns the microseconds per message of CPU time and, if the server reports it, of turn time.
 fn measure(broker: &mut Deployment, load: Load) -> (f64, Option<f64>) {
     broker.resume();
     let (cpu, turns) = (broker.usage().cpu, broker.turn_seconds());
@@ -136,7 +140,8 @@ fn main() {
                     .then(syscall_baseline::low_load)
                     .or_else(|| (name == BATCH).then(syscall_baseline::write)),
             );
-            // Whoever comes second finds the pages that the first has left to be written, so each is first in turn.
+            // Rotate the order, because a later server is affected by the writeback of the previous server's dirty
+            // pages.
             let count = runs.len();
             for number in 0..count {
                 let ((_, broker), samples) = &mut runs[(number + round) % count];

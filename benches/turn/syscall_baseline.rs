@@ -1,4 +1,5 @@
-//! The system calls of a message and nothing else: what no broker that makes them can go below on this machine.
+//! Baseline that makes only the system calls needed for a message. It is a lower bound on this machine for any broker
+//! that makes them.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -10,11 +11,13 @@ use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::fs::FallocateFlags;
 use rustix::time::{ClockId, clock_gettime};
 
-/// About as long as a send of 1 KiB and its record, and as an answer or a pull.
+/// `MESSAGE` is about the size of a 1 KiB send request or its record, and `HEADER` that of a send response or pull
+/// request.
 const MESSAGE: [u8; 1200] = [b'x'; 1200];
 const HEADER: [u8; 300] = [b'x'; 300];
 
-/// Microseconds of CPU for a message that is read, written, answered and given to a consumer who asks again, 2,000 times a second.
+/// Returns the CPU microseconds per message to receive it, write it, respond and deliver it to a consumer that pulls
+/// again, at 2,000 messages per second.
 pub fn low_load() -> f64 {
     const MESSAGES: u32 = 8_000;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -38,7 +41,7 @@ pub fn low_load() -> f64 {
     cpu_micros(|| serve([from_producer, from_consumer], log)) / f64::from(MESSAGES)
 }
 
-/// Until the producer, who is the first, has gone.
+/// Serves both clients until the producer, `clients[0]`, disconnects.
 fn serve(mut clients: [TcpStream; 2], mut log: File) {
     let epoll = epoll::create(CreateFlags::CLOEXEC).unwrap();
     for (number, client) in (0..).zip(&clients) {
@@ -60,7 +63,7 @@ fn serve(mut clients: [TcpStream; 2], mut log: File) {
     }
 }
 
-/// Microseconds of CPU for a record that is written with 255 others.
+/// Returns the CPU microseconds per record when 256 records are written at once.
 pub fn write() -> f64 {
     const WRITES: usize = 2_000;
     const RECORDS: usize = 256;

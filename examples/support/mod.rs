@@ -1,7 +1,7 @@
 //! Shared code of the examples: a container on free ports in a temporary directory, and a small client built on
 //! mqcontainer's own remoting layer. Applications use RocketMQ's clients instead.
 #![allow(dead_code, reason = "no example needs all of it")]
-#![allow(clippy::disallowed_methods, reason = "examples stand outside of the program")]
+#![allow(clippy::disallowed_methods, reason = "examples are not part of the server")]
 
 pub mod process;
 
@@ -33,20 +33,21 @@ use tokio::net::TcpStream;
 
 pub type ExampleResult<T> = Result<T, Box<dyn Error>>;
 
-/// Longest wait for anything that must happen; never a measure of speed.
+/// Timeout for anything that must eventually happen. It detects hangs and is not a performance requirement.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A port `p` of which p - 2 to p + 1 are free: one broker, or one container.
+/// Returns a port `p` such that `p - 2` to `p + 1` are free, which is enough for one broker or container.
 pub fn free_port() -> u16 {
     mqcontainer::env::claim_port(&[-2, -1, 0, 1]).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// One broker of a configuration.
+/// Returns the `[[broker]]` TOML table for one broker.
 pub fn broker_table(name: &str, port: u16) -> String {
     format!("[[broker]]\nbrokerName = \"{name}\"\nlistenPort = {port}\n")
 }
 
-/// Members of one DLedger group with these ports for clients, in the order of their numbers; each speaks to the others one port above.
+/// Returns the `[[broker]]` tables of a DLedger group. Member `i` serves clients on `ports[i]` and communicates with
+/// the other members on the next higher port.
 pub fn member_tables(name: &str, ports: &[u16], dir: &Path) -> Vec<String> {
     let peer = |(number, port): (usize, &u16)| format!("n{number}-127.0.0.1:{}", port + 1);
     let peers: Vec<String> = ports.iter().enumerate().map(peer).collect();
@@ -62,7 +63,7 @@ pub fn member_tables(name: &str, ports: &[u16], dir: &Path) -> Vec<String> {
     ports.iter().enumerate().map(table).collect()
 }
 
-/// The `.conf` of a broker as a Java container would have it.
+/// Returns a broker `.conf` file in the format of a Java BrokerContainer.
 pub fn java_conf(name: &str, port: u16, store: &Path) -> String {
     format!(
         "# a broker of a Java container\nbrokerClusterName=DefaultCluster\nbrokerName={name}\nbrokerId=0\n\
@@ -82,7 +83,8 @@ pub struct RunningContainer {
 }
 
 impl RunningContainer {
-    /// Starts a container with a NameServer, HTTP and the brokers of these tables, and waits until each has served or failed.
+    /// Starts a container with a NameServer, an HTTP server and the `[[broker]]` tables in `brokers`. Waits until each
+    /// broker is serving or has failed.
     pub async fn start(brokers: &str) -> ExampleResult<RunningContainer> {
         RunningContainer::start_in(tempfile::tempdir()?, brokers).await
     }
@@ -100,24 +102,24 @@ impl RunningContainer {
         Ok(RunningContainer { container, dir, admin, namesrv, _env: env })
     }
 
-    /// A file in the container's folder.
+    /// Returns the path of a file in the container's directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// GET of one page: status and body.
+    /// Sends an HTTP GET to the container and returns the status and body.
     pub async fn http_get(&self, path: &str) -> ExampleResult<(u16, String)> {
-        get(self.container.http_address().ok_or("there is no [http]")?, path).await
+        get(self.container.http_address().ok_or("the configuration has no [http] table")?, path).await
     }
 
-    /// Stops in order; gives the folder back.
+    /// Shuts the container down gracefully and returns its directory.
     pub async fn stop(self) -> TempDir {
         self.container.stop().await;
         self.dir
     }
 }
 
-/// The configuration of a container that keeps everything in `folder`.
+/// Returns the configuration of a container that keeps all its data in `dir`.
 pub fn configuration(dir: &Path, admin: u16, namesrv: u16, brokers: &str) -> String {
     let dir = dir.display();
     format!(
@@ -129,7 +131,7 @@ pub fn configuration(dir: &Path, admin: u16, namesrv: u16, brokers: &str) -> Str
     )
 }
 
-/// GET of one page: status and body.
+/// Sends an HTTP GET and returns the status and body.
 pub async fn get(address: SocketAddr, path: &str) -> ExampleResult<(u16, String)> {
     let mut stream = TcpStream::connect(address).await?;
     let head = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
@@ -146,7 +148,7 @@ pub struct TestClient {
     client: Client,
 }
 
-/// A request that was answered with another code than 0.
+/// Error for a response whose code is not SUCCESS (0).
 #[derive(Debug, thiserror::Error)]
 #[error("code {code}: {remark}")]
 pub struct Refused {
@@ -162,12 +164,12 @@ impl TestClient {
         }
     }
 
-    /// The answer, whatever its code.
+    /// Sends a request and returns the response, whatever its code.
     pub async fn call_unchecked(&self, address: &str, command: Command) -> ExampleResult<Command> {
         Ok(self.client.call(address, command, DEADLINE).await?)
     }
 
-    /// The answer if its code is 0.
+    /// Sends a request and returns the response. Fails unless its code is SUCCESS (0).
     pub async fn call(&self, address: &str, command: Command) -> ExampleResult<Command> {
         let response = self.call_unchecked(address, command).await?;
         if response.code != response::SUCCESS {
@@ -182,7 +184,7 @@ impl TestClient {
         Ok(SendResponse::decode(&response.ext)?.queue_offset)
     }
 
-    /// The bodies of up to 32 messages of queue 0.
+    /// Pulls up to 32 messages from queue 0 and returns their bodies.
     pub async fn pull(&self, broker: &str, topic: &str, from: QueueOffset) -> ExampleResult<Vec<String>> {
         let command = pull_command(topic, from);
         let response = self.call_unchecked(broker, command).await?;
@@ -199,7 +201,8 @@ impl TestClient {
         Ok(bodies)
     }
 
-    /// Pulls until `wanted` messages are there; a message can be read a moment after it was sent.
+    /// Pulls until it has at least `count` messages. It retries because a message becomes readable only shortly after
+    /// it was sent.
     pub async fn pull_all(&self, broker: &str, topic: &str, count: usize) -> ExampleResult<Vec<String>> {
         let mut bodies = Vec::new();
         let all = async {
@@ -216,7 +219,7 @@ impl TestClient {
         Ok(bodies)
     }
 
-    /// What a NameServer says of a topic.
+    /// Fetches a topic's route from a NameServer.
     pub async fn route_data(&self, namesrv: &str, topic: &str) -> ExampleResult<TopicRouteData> {
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
         RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
@@ -224,7 +227,7 @@ impl TestClient {
         Ok(json::from_java(&response.body.to_bytes())?)
     }
 
-    /// How replication of a broker is doing (907, `mqadmin haStatus`).
+    /// Fetches a broker's replication status (GET_BROKER_HA_STATUS, 907), as `mqadmin haStatus` does.
     pub async fn ha_status(&self, broker: &str) -> ExampleResult<HaRuntimeInfo> {
         let command = Command { code: request::GET_BROKER_HA_STATUS, ..Command::default() };
         Ok(json::from_java(&self.call(broker, command).await?.body.to_bytes())?)
@@ -242,7 +245,7 @@ impl TestClient {
         Ok(masters)
     }
 
-    /// 902 with a file on the container's host; returns the answer, whatever its code.
+    /// Sends ADD_BROKER (902) with the path of a file on the container's host. Returns the response, whatever its code.
     pub async fn add_broker(&self, admin: &str, conf: &Path) -> ExampleResult<Command> {
         let mut command = Command { code: request::ADD_BROKER, ..Command::default() };
         let conf = conf.display().to_string();
@@ -250,12 +253,12 @@ impl TestClient {
         self.call_unchecked(admin, command).await
     }
 
-    /// 903; returns the answer, whatever its code.
+    /// Sends REMOVE_BROKER (903) for the master named `name`. Returns the response, whatever its code.
     pub async fn remove_broker(&self, admin: &str, name: &str) -> ExampleResult<Command> {
         self.remove_broker_id(admin, name, 0).await
     }
 
-    /// The same of another id than a master's; of a member of a DLedger group its number.
+    /// Sends REMOVE_BROKER (903) for the given broker id. For a DLedger member, the id is its number in the group.
     pub async fn remove_broker_id(&self, admin: &str, name: &str, id: i64) -> ExampleResult<Command> {
         let mut command = Command { code: request::REMOVE_BROKER, ..Command::default() };
         let header =
@@ -265,7 +268,7 @@ impl TestClient {
     }
 }
 
-/// 310: a message for queue 0.
+/// Builds a SEND_MESSAGE_V2 (310) request for queue 0.
 pub fn send_command(topic: &str, properties: Option<&str>, body: Bytes) -> Command {
     let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.into(), ..Command::default() };
     let born = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
@@ -289,7 +292,7 @@ pub fn send_command(topic: &str, properties: Option<&str>, body: Bytes) -> Comma
     command
 }
 
-/// 11: up to 32 messages of queue 0, or none at once.
+/// Builds a PULL_MESSAGE (11) request for up to 32 messages of queue 0, without long polling.
 pub fn pull_command(topic: &str, from: QueueOffset) -> Command {
     const SUBSCRIPTION: i32 = 4;
     let mut command = Command { code: request::PULL_MESSAGE, ..Command::default() };
@@ -321,5 +324,5 @@ pub async fn wait_until<F: Future<Output = bool>>(description: &str, mut conditi
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "still not: {description}");
+    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until: {description}");
 }

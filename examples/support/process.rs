@@ -11,7 +11,8 @@ use rustix::process::{Pid, Signal};
 
 use super::ExampleResult;
 
-/// What `mqcontainer -c FILE` does, for an example that starts itself again.
+/// Runs a container as `mqcontainer -c FILE` does. Examples call this when they start their own binary as a child
+/// process.
 pub fn run_container(file: &Path) -> ExampleResult<()> {
     logs::start(Some("error"), None)?;
     let outside = container::outside();
@@ -22,7 +23,7 @@ pub fn run_container(file: &Path) -> ExampleResult<()> {
     }
 }
 
-/// A running process; its end ends it.
+/// A running child process, which is killed when dropped.
 pub struct Process {
     child: Child,
 }
@@ -44,14 +45,14 @@ impl Process {
         Err(format!("the process ended before its brokers served:\n{table}").into())
     }
 
-    /// SIGKILL: nothing is flushed, nothing is said.
+    /// Kills the process with SIGKILL, so it can neither flush data nor notify its peers.
     pub fn kill(mut self) -> ExampleResult<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// SIGTERM, and a clean end.
+    /// Sends SIGTERM and waits. Fails unless the process exits successfully.
     pub fn stop(mut self) -> ExampleResult<()> {
         rustix::process::kill_process(Pid::from_child(&self.child), Signal::TERM)?;
         let status = self.child.wait()?;
@@ -60,7 +61,7 @@ impl Process {
 }
 
 impl Drop for Process {
-    /// Whoever fails leaves no process behind.
+    /// Kills the process, so that a failing example does not leave it running.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

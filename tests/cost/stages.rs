@@ -1,5 +1,5 @@
-//! The parts of the way alone: codec, append, follow, pull. One thread and nothing beside it, so the counts are exact and the same on
-//! every machine.
+//! Allocation costs of the individual stages of a message: codec, append, reput and pull. They run on a single thread
+//! with no background work, so the counts are exact and the same on every machine.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use crate::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, WARM_UP_ROUNDS};
 const QUEUES: usize = 8;
 const PULL_BATCH: usize = 32;
 
-/// A part, what it took for a message, and the most it may take: allocations and allocated bytes.
+/// The measured cost and the budget of one stage, each as (allocations, allocated bytes) per message.
 pub struct StageCost {
     pub name: &'static str,
     pub measured: (f64, f64),
     pub budget: (f64, f64),
 }
 
-/// What `work` allocates for each of its messages, after it was done often enough for tables to have their size.
+/// Measures the allocations of `work` per message, after warm-up rounds that let tables reach their final size.
 pub fn measure_stage(
     name: &'static str,
     budget: (f64, f64),
@@ -40,7 +40,7 @@ pub fn measure_stage(
     StageCost { name, measured: (per_message(sum.0), per_message(sum.1)), budget }
 }
 
-/// Allocations and their bytes.
+/// Number of allocations and total bytes allocated.
 type Allocations = (u64, u64);
 
 pub fn allocated<T>(work: impl FnOnce() -> T) -> (Allocations, T) {
@@ -56,7 +56,7 @@ pub fn measure() -> Vec<StageCost> {
     stages.extend(store_stages(&dir.path().join("one"), 1));
     stages.extend(store_stages(&dir.path().join("many"), PULL_BATCH));
     stages.extend(super::turn::measure(dir.path()));
-    // Last, for it may allocate nothing: the thread that has started this test is at rest by now.
+    // This stage has a budget of zero, so it runs last, when the thread that started this test has become idle.
     stages.push(encode_response());
     stages
 }
@@ -64,7 +64,7 @@ pub fn measure() -> Vec<StageCost> {
 fn decode_send() -> StageCost {
     let request =
         frame::encode_to_bytes(&support::send_command(TOPIC, Some(PROPERTIES), vec![b'x'; BODY_BYTES].into()));
-    measure_stage("codec: a send is read", (3.3, 1_100.0), 1, || {
+    measure_stage("codec: decode a send", (3.3, 1_100.0), 1, || {
         let mut input = BytesMut::from(&request[..]);
         allocated(|| frame::decode(&mut input).unwrap().unwrap()).0
     })
@@ -78,21 +78,21 @@ fn encode_response() -> StageCost {
     }
     let response = Command { ext, ..Command::default() };
     let mut out = BytesMut::with_capacity(4096);
-    measure_stage("codec: an answer is written", (0.0, 0.0), 1, || {
+    measure_stage("codec: encode a response", (0.0, 0.0), 1, || {
         out.clear();
         allocated(|| frame::encode_head(&response, &mut out)).0
     })
 }
 
-/// Appends so many messages at a time, follows them, then reads them back.
+/// Measures appending and reput (dispatch) of `batch` messages at a time. If `batch` exceeds 1, also measures pulls.
 fn store_stages(root: &Path, batch: usize) -> Vec<StageCost> {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     let mut store =
         Store::open(support::store::options(root, "").unwrap(), disk, Now::default(), &Progress::default()).unwrap();
     let names = if batch == 1 {
-        ["append: one message", "follow: one message"]
+        ["append: one message", "reput: one message"]
     } else {
-        ["append: 32 together", "follow: 32 together"]
+        ["append: 32 together", "reput: 32 together"]
     };
     let budget = if batch == 1 { [(6.6, 1_900.0), (0.1, 340.0)] } else { [(0.45, 1_450.0), (0.1, 340.0)] };
     let (mut arrivals, mut index) = (Vec::new(), 0);
@@ -122,7 +122,7 @@ fn store_stages(root: &Path, batch: usize) -> Vec<StageCost> {
     stages
 }
 
-/// From a topic with eight queues, as producers leave it.
+/// Measures pulls from one queue of a topic whose eight queues are interleaved in the commit log.
 fn pull_stage(store: &Store) -> StageCost {
     let view = store.view();
     let request = |from| ReadRequest {

@@ -1,4 +1,4 @@
-//! What is left of a send for its broker's one task, which no number of cores makes faster.
+//! Allocation cost of the part of a send that runs on the broker's actor. More cores cannot speed up this part.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use mqcontainer::store::{Job, Progress};
 use crate::stages::{StageCost, allocated, measure_stage};
 use crate::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, support};
 
-/// Messages of one turn.
+/// Number of messages in one turn (one batch of the broker's actor).
 const MESSAGES: usize = 64;
 
-/// Counts the answers that are left to connections.
+/// A host that counts the lazy responses, which the actor leaves for the connection tasks to build.
 #[derive(Default)]
 struct CountingHost {
     lazy_responses: usize,
@@ -74,6 +74,9 @@ fn measure_turns(name: &'static str, budget: (f64, f64), root: &Path, sends: &[C
         }
         allocated(|| machine.turn(now, 1, &mut inputs, &mut host)).0
     });
-    assert!(host.lazy_responses >= ROUNDS * sends.len(), "{name}: the turn has built answers itself");
+    assert!(
+        host.lazy_responses >= ROUNDS * sends.len(),
+        "{name}: the turn built responses itself instead of leaving that to the connections"
+    );
     stage
 }

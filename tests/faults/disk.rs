@@ -1,11 +1,12 @@
-//! A disk of its own for a folder.
+//! Size-limited file systems for full-disk tests.
 
 use std::path::Path;
 use std::process::Command;
 
 use crate::support::Outcome;
 
-/// Puts an empty disk of this size (`100m`) in the place of a folder. It ends with the world.
+/// Mounts an empty tmpfs of the given size (such as `100m`) on `dir`. The mount disappears with the test's mount
+/// namespace (see `namespaces::run_isolated`).
 pub fn mount(dir: &Path, size: &str) -> Outcome<()> {
     let size = format!("size={size}");
     let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "disk"]).arg(dir).status()?;

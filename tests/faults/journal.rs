@@ -1,4 +1,4 @@
-//! What was acknowledged, and whether it is there.
+//! Journal of acknowledged messages, and the check that the brokers still have them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::support::{DEADLINE, Outcome, Peer, until};
 
-/// A queue of a broker.
+/// A message queue. `broker` is an index into the test's list of broker addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Queue {
     pub broker: usize,
@@ -21,14 +21,14 @@ pub struct Queue {
     pub id: i32,
 }
 
-/// A message as its producer was told of it.
+/// The message id that the broker returned, and the body that was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AckedMessage {
     pub id: String,
     pub body: Vec<u8>,
 }
 
-/// Every acknowledgement of a test, over all kills.
+/// All acknowledgements that producers received during a test, across all restarts.
 pub struct Journal {
     entries: Mutex<BTreeMap<Queue, BTreeMap<i64, AckedMessage>>>,
     count: watch::Sender<usize>,
@@ -42,7 +42,7 @@ impl Default for Journal {
 }
 
 impl Journal {
-    /// Writes an acknowledgement down; no place is given twice.
+    /// Records an acknowledgement. Panics if the same queue offset was already acknowledged.
     pub fn record_ack(&self, queue: Queue, offset: QueueOffset, message: AckedMessage) {
         let mut entries = self.entries.lock().unwrap();
         let earlier = entries.entry(queue.clone()).or_default().insert(offset.0, message.clone());
@@ -50,38 +50,39 @@ impl Journal {
         self.count.send_modify(|count| *count += 1);
     }
 
-    /// A request was answered FLUSH_SLAVE_TIMEOUT: its messages are stored, but nothing is promised.
+    /// Counts a FLUSH_SLAVE_TIMEOUT response. The master stored the messages, but they are not guaranteed to survive.
     pub fn record_unconfirmed(&self) {
         self.unconfirmed.send_modify(|count| *count += 1);
     }
 
-    /// How many messages were acknowledged.
+    /// Returns the number of acknowledged messages.
     pub fn count(&self) -> usize {
         *self.count.borrow()
     }
 
-    /// How many requests were stored without a promise.
+    /// Returns the number of requests that received FLUSH_SLAVE_TIMEOUT.
     pub fn unconfirmed(&self) -> usize {
         *self.unconfirmed.borrow()
     }
 
-    /// What was acknowledged, wherever it is.
+    /// Returns the bodies of all acknowledged messages in all queues.
     pub fn bodies(&self) -> Vec<Vec<u8>> {
         let entries = self.entries.lock().unwrap();
         entries.values().flat_map(BTreeMap::values).map(|message| message.body.clone()).collect()
     }
 
-    /// Waits until so many messages were acknowledged.
+    /// Waits until a total of `count` messages have been acknowledged.
     pub async fn wait_for(&self, count: usize) {
         wait_for_count(&self.count, count, "acknowledged").await;
     }
 
-    /// Waits until so many requests were stored without a promise.
+    /// Waits until a total of `count` requests have received FLUSH_SLAVE_TIMEOUT.
     pub async fn wait_for_unconfirmed(&self, count: usize) {
-        wait_for_count(&self.unconfirmed, count, "answered FLUSH_SLAVE_TIMEOUT").await;
+        wait_for_count(&self.unconfirmed, count, "FLUSH_SLAVE_TIMEOUT responses").await;
     }
 
-    /// Compares all queues of the brokers at these addresses with the journal; returns how many messages it holds.
+    /// Asserts that the given brokers have every acknowledged message and no duplicates. Returns the number of
+    /// acknowledged messages.
     pub async fn check(&self, brokers: &[String]) -> Outcome<usize> {
         let entries = self.entries.lock().unwrap().clone();
         let client = Peer::new();
@@ -90,7 +91,11 @@ impl Journal {
             let broker = &brokers[queue.broker];
             let stored = read_all(&client, broker, queue, expected).await?;
             for (offset, message) in expected {
-                assert_eq!(stored.get(offset), Some(message), "{queue:?} {offset}: acknowledged and not there");
+                assert_eq!(
+                    stored.get(offset),
+                    Some(message),
+                    "{queue:?} {offset}: the acknowledged message is missing or different"
+                );
             }
             for (offset, message) in stored {
                 assert!(seen.insert((queue.broker, message.body)), "{queue:?} {offset}: stored twice");
@@ -103,10 +108,10 @@ impl Journal {
 async fn wait_for_count(counter: &watch::Sender<usize>, wanted: usize, description: &str) {
     let mut counts = counter.subscribe();
     let reached = tokio::time::timeout(DEADLINE, counts.wait_for(|current| *current >= wanted)).await;
-    assert!(reached.is_ok(), "{description} within a minute: {}, not {wanted}", *counter.borrow());
+    assert!(reached.is_ok(), "{description}: only {} of {wanted} before the deadline", *counter.borrow());
 }
 
-/// Everything in a queue; panics at a gap.
+/// Reads all messages of a queue. Panics if there is a gap in the queue offsets.
 async fn read_all(
     client: &Peer,
     broker: &str,
@@ -114,7 +119,7 @@ async fn read_all(
     expected: &BTreeMap<i64, AckedMessage>,
 ) -> Outcome<BTreeMap<i64, AckedMessage>> {
     let wanted = expected.keys().next_back().map_or(0, |last| last + 1);
-    // Queues follow the log; right after a start they may still be on their way.
+    // Consume queues are built from the commit log asynchronously, so they may lag just after startup.
     until(&format!("{queue:?} has its {wanted} messages"), || async {
         max_offset(client, broker, queue).await.is_ok_and(|max| max >= wanted)
     })
@@ -127,7 +132,7 @@ async fn read_all(
         let body = response.body.to_bytes();
         for record in records(&body, BodyCrc::Check) {
             let record = record?;
-            assert_eq!(record.queue_offset.0, stored.len() as i64, "{queue:?}: a gap");
+            assert_eq!(record.queue_offset.0, stored.len() as i64, "{queue:?}: gap in the queue offsets");
             assert_eq!((record.topic, record.queue_id.0), (queue.topic.as_str(), queue.id));
             let message = AckedMessage { id: record.message_id(), body: record.body.to_vec() };
             stored.insert(record.queue_offset.0, message);

@@ -1,4 +1,4 @@
-//! Producers that write down what they were told.
+//! Load generator whose producers record every acknowledgement in a journal.
 
 use std::sync::Arc;
 
@@ -17,18 +17,18 @@ use crate::journal::{AckedMessage, Journal, Queue};
 use crate::rng::SeededRng;
 use crate::support::{Outcome, Peer};
 
-/// Producers at a time, each with a connection of its own to one of the brokers.
+/// Number of concurrent producers. Each has its own connection to one of the brokers.
 const PRODUCERS: u64 = 6;
 pub const TOPICS: usize = 3;
 pub const QUEUES: usize = 4;
 
-/// A running load.
+/// A set of running producers.
 pub struct Load {
     producers: Vec<JoinHandle<()>>,
 }
 
 impl Load {
-    /// Producers that go on until the brokers at these addresses die under them.
+    /// Starts producers that keep sending until the brokers at these addresses are killed.
     pub fn start(brokers: &[String], journal: &Arc<Journal>, seed: u64) -> Load {
         let producer = |index: u64| {
             let broker = (index % brokers.len() as u64) as usize;
@@ -39,7 +39,8 @@ impl Load {
         Load { producers: (0..PRODUCERS).map(producer).collect() }
     }
 
-    /// Waits for the producers; the program must be dead. What they were not told of counts for nothing.
+    /// Waits for the producers to finish, so the brokers must already be dead. Sends without a response are not
+    /// recorded.
     pub async fn stop(self) {
         for producer in self.producers {
             producer.await.unwrap();
@@ -66,7 +67,7 @@ impl Producer {
             };
             let count = if rng.between(0, 3) == 0 { rng.between(2, 6) } else { 1 };
             let bodies: Vec<Vec<u8>> = (0..count).map(|_| self.next_body(&mut rng)).collect();
-            // Any error means that the program is gone.
+            // Any transport error means that the broker process was killed.
             let Ok(response) = client.ask(&self.address, send_command(&queue, &bodies)).await else { return };
             if response.code == response::FLUSH_SLAVE_TIMEOUT {
                 self.journal.record_unconfirmed();
@@ -83,7 +84,7 @@ impl Producer {
         }
     }
 
-    /// A body that no other message has, of a few bytes or of some pages.
+    /// Returns a unique body. Most are up to about 300 bytes long, and one in ten is 4 to 40 KB.
     fn next_body(&mut self, rng: &mut SeededRng) -> Vec<u8> {
         self.sent += 1;
         let mut body = format!("{}-{}-", self.name, self.sent).into_bytes();
@@ -93,7 +94,7 @@ impl Producer {
     }
 }
 
-/// The topics of the load.
+/// Returns the name of the load's topic with the given index.
 pub fn topic(index: usize) -> String {
     format!("crash-{index}")
 }
@@ -146,7 +147,7 @@ pub async fn create_topic(client: &Peer, broker: &str, topic: &str, queues: i32)
     Ok(())
 }
 
-/// How many queues a topic has.
+/// Returns the number of write queues of a topic.
 pub async fn queue_count(client: &Peer, broker: &str, topic: &str) -> Outcome<i32> {
     let mut command = Command { code: request::GET_TOPIC_CONFIG, ..Command::default() };
     TopicRequest { topic }.encode(&mut command.ext);

@@ -1,22 +1,23 @@
-//! A world for one test: the test runs once more in namespaces of its own, in which it is root and process 1.
+//! Linux namespace isolation for a test. The test binary runs that test again in new namespaces, where it is root and
+//! PID 1.
 //!
-//! Whatever it starts and whatever interfaces it makes end with it, by the kernel's hand, so nothing is left to clean up after a
-//! failure. Named namespaces (`ip netns`) would outlive a test that is killed, and need root.
+//! When the test exits, the kernel removes all its processes and network interfaces, so a failure leaves nothing to
+//! clean up. Named namespaces (`ip netns`) would outlive a killed test and require root.
 
 use std::process::Command;
 
 use crate::support::{Outcome, skip};
 
-/// Set in the world.
+/// Environment variable that is set when the test runs inside the namespaces.
 const INSIDE_ENV_VAR: &str = "CLUSTER_WORLD";
 
-/// Everything ends with the test.
+/// Flags for `unshare` that make all processes, interfaces and mounts end with the test.
 const UNSHARE_FLAGS: [&str; 5] = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
-/// For those who are not root outside.
+/// Additional `unshare` flags for users who are not root.
 const USER_NAMESPACE_FLAGS: [&str; 2] = ["--user", "--map-root-user"];
 
-/// Runs `body`, which is the test of this name, in a world of its own. A machine that does not allow it, or that lacks unshare or ip, skips
-/// the test.
+/// Runs `body` in new namespaces. `test` must be the full name of the calling test. The test is skipped if the machine
+/// does not allow namespaces or lacks `unshare` or `ip`.
 pub fn run_isolated(test: &str, body: impl FnOnce() -> Outcome<()>) -> Outcome<()> {
     if std::env::var_os(INSIDE_ENV_VAR).is_some() {
         return body();
@@ -32,12 +33,12 @@ pub fn run_isolated(test: &str, body: impl FnOnce() -> Outcome<()>) -> Outcome<(
         .output()?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    // A name that no test has would pass without a test.
+    // Check the count as well, because a wrong test name would run no test and still succeed.
     let passed = output.status.success() && stdout.contains(" 1 passed");
     if passed { Ok(()) } else { Err(format!("{test}: {}", output.status).into()) }
 }
 
-/// The command that makes a world, by root's right or by that of a user namespace.
+/// Returns an `unshare` command that works on this machine, either as root or with a user namespace.
 fn unshare() -> Option<Command> {
     let flag_sets = [UNSHARE_FLAGS.to_vec(), [&USER_NAMESPACE_FLAGS[..], &UNSHARE_FLAGS].concat()];
     let command = |flags: &[&str]| {

@@ -1,4 +1,4 @@
-//! Random numbers from a printed seed.
+//! Seeded random number generator for reproducible fault tests.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,7 +7,7 @@ pub struct SeededRng {
 }
 
 impl SeededRng {
-    /// CRASH_SEED, else a seed of the clock; printed so that a failure can be repeated.
+    /// Takes the seed from `CRASH_SEED`, or else from the clock, and prints it so that a failure can be reproduced.
     pub fn from_environment() -> SeededRng {
         let chosen = std::env::var("CRASH_SEED").ok().and_then(|seed| seed.parse().ok());
         let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |time| time.subsec_nanos().into());
@@ -20,7 +20,7 @@ impl SeededRng {
         SeededRng { state: seed }
     }
 
-    /// SplitMix64.
+    /// Returns the next number of the SplitMix64 sequence.
     pub fn next(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.state;
@@ -29,7 +29,7 @@ impl SeededRng {
         z ^ (z >> 31)
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number from `low` to `high`, inclusive.
     pub fn between(&mut self, low: usize, high: usize) -> usize {
         low + (self.next() % (high - low + 1) as u64) as usize
     }

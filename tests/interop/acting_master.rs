@@ -1,9 +1,9 @@
-//! A slave that acts for its master, one of them from Java: consumers go on, delayed messages come once, and the master that is back
-//! knows of it.
+//! Acting-master tests, mostly with one Java and one mqcontainer broker. While the slave acts as master, consumers must
+//! continue and delayed messages must be delivered once. The returning master must take over that progress.
 //!
 //! ```text
-//! broker-a 0  killed or frozen, then started again        broker-b 0   gets what the slave cannot store (enableRemoteEscape)
-//! broker-a 1  acts meanwhile                              Java's NameServer
+//! broker-a 0  killed or frozen, then restarted     broker-b 0   stores the slave's writes (enableRemoteEscape)
+//! broker-a 1  acts as master meanwhile             Java NameServer
 //! ```
 
 use std::fs;
@@ -13,25 +13,25 @@ use crate::run::ClientProgram;
 use crate::server::{Broker, Implementation, Server, implementation_under_test};
 use crate::toolchain;
 
-/// What the members have in common.
+/// Settings shared by the master and the slave.
 const COMMON_CONFIG: &str = "totalReplicas=2\ninSyncReplicas=2\nminInSyncReplicas=1\nenableAutoInSyncReplicas=true\n\
     enableSlaveActingMaster=true\nslaveReadEnable=true\nslaveTimeout=300000\n\
     brokerHeartbeatInterval=500\nsyncBrokerMemberGroupPeriod=1000\n";
 
-/// Only a closed connection tells in time that this one has gone.
+/// Master settings. The heartbeat timeout is so long that only a closed connection reveals a failure during the test.
 const MASTER: &str = "brokerRole=SYNC_MASTER\nbrokerNotActiveTimeoutMillis=600000\ncompatibleWithOldNameSrv=false\n";
-/// Only heartbeats keep this one there until it registers again.
+/// Slave settings. The timeout is so short that only heartbeats keep the slave registered between registrations.
 const SLAVE: &str =
     "brokerRole=SLAVE\nbrokerNotActiveTimeoutMillis=15000\ncompatibleWithOldNameSrv=false\nenableRemoteEscape=true\n";
 
-/// As NameServers before 5.0 know them; only missing heartbeats tell that this one has gone.
+/// Master settings for compatibility with NameServers before 5.0. Only missing heartbeats reveal this master's failure.
 const OLD_MASTER: &str = "brokerRole=SYNC_MASTER\nbrokerNotActiveTimeoutMillis=10000\ncompatibleWithOldNameSrv=true\n";
 const OLD_SLAVE: &str = "brokerRole=SLAVE\nbrokerNotActiveTimeoutMillis=15000\ncompatibleWithOldNameSrv=true\n";
 
-/// How a master goes away.
+/// The way in which the master fails.
 enum MasterFailure {
     Killed,
-    /// It answers nothing, its connections stand.
+    /// The master stops responding, but its connections stay open.
     Frozen,
 }
 
@@ -55,7 +55,7 @@ fn a_java_slave_acts_for_a_native_master() {
     );
 }
 
-/// Nobody else takes what comes due: it waits for its master.
+/// There is no broker to escape to, so delayed messages that become due wait for the master to return.
 #[test]
 fn a_java_slave_acts_for_a_hung_native_master() {
     run_acting_master_scenario(
@@ -87,7 +87,7 @@ fn pop_continues_on_a_native_slave_and_then_on_the_returning_master() {
     clients.expect_pass(&[&master_server, &slave_server]);
 }
 
-/// Runs the clients of Acting.java while the master goes and comes back.
+/// Runs the clients of `Acting.java` while the master fails and returns.
 fn run_acting_master_scenario(
     peers: [Implementation; 2],
     roles: [&str; 2],
@@ -114,7 +114,7 @@ fn run_acting_master_scenario(
     }
     let mut clients = ClientProgram::java(java, &master_server, "Acting", &arguments);
     clients.await_step("the slave is there", &[&master_server]);
-    // A Java slave asks its master for the topics after a minute.
+    // Copy the topics, because a Java slave would take a minute to fetch them from its master.
     let [from, to] = [0, 1].map(|id: usize| create_subdir(&members[id].store, "config").join("topics.json"));
     fs::copy(from, to).unwrap();
     let slave_server = start_broker(peers[1], &members[1], "slave");

@@ -1,4 +1,4 @@
-//! Stock mqadmin commands, on servers of their own because they change them.
+//! Tests of stock mqadmin commands. Each test has its own servers, because the commands modify them.
 
 use std::fs;
 use std::path::Path;

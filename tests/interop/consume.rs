@@ -1,4 +1,4 @@
-//! Consumers: push, pull and lite pull, broadcasting, rebalancing, and what an administrator does to them.
+//! Consumer tests: push, pull and lite pull consumers, broadcasting, rebalancing, and admin operations on consumers.
 
 use crate::{run, server, toolchain};
 
@@ -8,7 +8,7 @@ fn consumers_read() {
     run::scenarios(java, &server::shared(java), &["consume", "pull", "lite", "admin"]);
 }
 
-/// With the client's own 20 s between rebalances only the broker's notification makes them fast enough.
+/// The clients keep their default rebalance interval of 20 s, so they are fast enough only if the broker notifies them.
 #[test]
 fn consumers_share_queues() {
     let Some(java) = toolchain::java() else { return };

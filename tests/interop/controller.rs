@@ -1,4 +1,5 @@
-//! Controllers and brokers of both implementations in every mix, all started with Java's files.
+//! Controller-mode tests with every mix of Java and mqcontainer Controllers and brokers, all started from Java-style
+//! configuration files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -53,7 +54,7 @@ fn mqadmin_queries_and_manages_native_controllers() {
     run::java(java, &server, "MqAdmin", &[script, &controller, &second]);
 }
 
-/// The first replica is master, is killed, comes back, and becomes master again.
+/// Starts the first replica as master, kills it, restarts it, and makes it master again.
 fn fail_over_and_back(controllers: Implementation, peers: [Implementation; 2]) {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
@@ -70,7 +71,8 @@ fn fail_over_and_back(controllers: Implementation, peers: [Implementation; 2]) {
             &namesrv,
         )
     };
-    // A Java master that is deposed while it lives may acknowledge what no other replica has.
+    // A Java master is killed instead of being replaced by an election, because a live Java master that is deposed may
+    // acknowledge messages that no other replica has.
     let failback_method = if peers[1] == Implementation::Native { "electMaster" } else { "kill" };
 
     let mut first = start_broker(0, "first");
@@ -91,7 +93,8 @@ fn fail_over_and_back(controllers: Implementation, peers: [Implementation; 2]) {
     clients.expect_pass(&[&namesrv, &first, &second]);
 }
 
-/// Java keeps an epoch in which nothing was written and drops the next one, so as master it disowns bytes that it has.
+/// A Java broker keeps an epoch in which nothing was written and drops the next one. As master, it then reports epochs
+/// that do not cover data that it has.
 #[test]
 fn data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() -> Outcome<()> {
     let Some(java) = toolchain::java() else { return Ok(()) };
@@ -109,13 +112,13 @@ fn data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() ->
     };
 
     let mut java_node = start_broker(0, Implementation::Java, "java");
-    runtime.block_on(until("Java's is master", || async {
+    runtime.block_on(until("the Java broker is master", || async {
         let response = group.peer.call(group.controller, command(1004, "brokerName=broker-c", "")).await;
         response.is_ok_and(|response| response.ext.get("masterBrokerId").is_some())
     }));
     let native_node = start_broker(1, Implementation::Native, "ours");
     runtime.block_on(async {
-        // The first time the epoch that Java keeps is its only one.
+        // When the Java broker first drops an epoch, the empty epoch that it keeps is its only one.
         for (master, message) in
             [(1, Some("a")), (0, Some("b")), (1, Some("c")), (0, None), (1, Some("d")), (0, Some("e"))]
         {
@@ -145,7 +148,7 @@ fn data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() ->
     Ok(())
 }
 
-/// Somebody who moves the master between two replicas.
+/// An admin client that moves the master role between two replicas.
 struct Operator<'a> {
     peer: support::Peer,
     controller: &'a str,
@@ -153,7 +156,7 @@ struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    /// Returns when the other one follows it and is in sync.
+    /// Elects replica `number` as master and waits until the other replica is in sync with it.
     async fn make_master(&self, number: usize) {
         let (master, slave) = (self.brokers[number].address(), self.brokers[1 - number].address());
         let elect = command(1002, &format!("brokerName=broker-c brokerId={} designateElect=true", number + 1), "");
@@ -162,7 +165,8 @@ impl Operator<'_> {
                 self.peer.ask(self.controller, elect.clone()).await.ok().filter(|response| response.code == 2011)?;
             let sync_state_set_size =
                 from_java::<Value>(&response.body.to_bytes()).ok()?["syncStateSet"].as_array()?.len();
-            // A Java slave would hear it from its NameServer, ten seconds later.
+            // Pass the master's HA address to the slave directly. A Java slave would get it from the NameServer only
+            // ten seconds later.
             let ha_info = self.peer.call(&master, command(906, "", "")).await.ok()?;
             ha_info.ext.get("masterHaAddress").filter(|address| !address.is_empty())?;
             let is_caught_up =
@@ -172,29 +176,34 @@ impl Operator<'_> {
             }
             Some(sync_state_set_size == 2 && is_caught_up)
         };
-        until(&format!("replica {} is master of two", number + 1), || async { is_in_sync().await == Some(true) }).await;
+        until(&format!("replica {} is master with an in-sync slave", number + 1), || async {
+            is_in_sync().await == Some(true)
+        })
+        .await;
     }
 
     async fn send(&self, master: usize, body: &str) {
-        until("it is stored", || async {
+        until("the message is stored", || async {
             self.peer.send(&self.brokers[master].address(), "orders", body).await.is_ok()
         })
         .await;
     }
 
-    /// One whose answer came late may be there twice.
+    /// Reads all message bodies and removes adjacent duplicates, which occur when a send is retried after a late
+    /// response.
     async fn read(&self, master: usize) -> Vec<String> {
         let pull = || async {
             self.peer.pull(&self.brokers[master].address(), "orders", QueueOffset(0)).await.unwrap_or_default()
         };
-        until("the last one is shown", || async { pull().await.last().is_some_and(|last| last == "f") }).await;
+        until("the last message is readable", || async { pull().await.last().is_some_and(|last| last == "f") }).await;
         let mut bodies = pull().await;
         bodies.dedup();
         bodies
     }
 }
 
-/// Code, fields and body of a request, and the code of its answer. Nobody listens at the replicas' addresses.
+/// Test cases as (request code, header fields, body, expected response code). `ONE` and `TWO` stand for replica
+/// addresses on which nothing listens.
 const REQUESTS: &[(i32, &str, &str, i32)] = &[
     (1004, "", "", 2008),
     (1003, "brokerId=1 brokerAddress=ONE", "", 2010),
@@ -275,18 +284,19 @@ fn a_native_controller_responds_like_java_and_takes_over_its_log() -> Outcome<()
                 peer.call(&java_node[0], command(1012, "", "")).await.ok()?.ext.get("nextBrokerId")?.to_owned(),
             ))
         };
-        let before = controller_state().await.ok_or("Java does not answer")?;
+        let before = controller_state().await.ok_or("the Java Controller does not respond")?;
         server.kill();
         server.add_process(java, Implementation::Native, "", &server.directory().join("n0.conf"));
-        until("ours leads", || async { controller_state().await.is_some() }).await;
-        assert_eq!(controller_state().await, Some(before), "all but who is alive");
+        until("the mqcontainer Controller is the leader", || async { controller_state().await.is_some() }).await;
+        assert_eq!(controller_state().await, Some(before), "all state except broker liveness must be preserved");
         Ok(())
     })
 }
 
-/// Two replicas with what Java's `conf/controller` has.
+/// Returns two replicas that are configured like Java's `conf/controller` example.
 fn replicas(addresses: &[String], directory: &Path) -> [Broker; 2] {
-    // No master is taken for dead because the machine is busy. A Java slave asks for its first byte with its first heartbeat.
+    // Long timeouts keep a master from being declared dead on a busy machine. The HA heartbeat interval is short
+    // because a Java slave requests data only with its first heartbeat.
     let extra_config = format!(
         "enableControllerMode=true\ncontrollerAddr={}\nallAckInSyncStateSet=true\nbrokerRole=SLAVE\nbrokerId=-1\n\
          controllerHeartBeatTimeoutMills=120000\nhaMaxTimeSlaveNotCatchup=120000\nhaSendHeartbeatInterval=200\nregisterNameServerPeriod=10000",
@@ -295,7 +305,8 @@ fn replicas(addresses: &[String], directory: &Path) -> [Broker; 2] {
     [1, 2].map(|id| Broker::replica("broker-c", id, &extra_config, directory))
 }
 
-/// A NameServer with the first Controller inside, and a process for each further one; with their addresses, once one of them leads.
+/// Starts a NameServer with the first Controller embedded, and one process for each further Controller. Waits for a
+/// leader and returns the servers and the Controller addresses.
 fn start_controllers(java: &Java, peer: Implementation, size: usize, directory: &Path) -> (Server, Vec<String>) {
     let directory = create_subdir(directory, "controllers");
     let (port, home) = (free_ports(&[0]), directory.display());
@@ -318,7 +329,7 @@ fn start_controllers(java: &Java, peer: Implementation, size: usize, directory: 
         fs::write(&conf, text).unwrap();
         server.add_process(java, peer, class, &conf);
     }
-    tokio::runtime::Runtime::new().unwrap().block_on(until("a Controller leads", || async {
+    tokio::runtime::Runtime::new().unwrap().block_on(until("a Controller is the leader", || async {
         for address in &addresses {
             if support::Peer::new().call(address, command(1012, "", "")).await.is_ok() {
                 return true;

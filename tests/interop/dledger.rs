@@ -1,4 +1,5 @@
-//! A DLedger group of ours with Java's clients, tools and NameServer: sends and consumers go on when the leader is killed.
+//! An mqcontainer DLedger group with Java clients, tools and NameServer. Producers and consumers must continue when the
+//! leader is killed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use crate::{run, toolchain};
 /// The number of members.
 const SIZE: usize = 3;
 
-/// Members of one group, with what Java's `conf/dledger` has.
+/// Returns the members of one group, configured like Java's `conf/dledger` example.
 fn members(name: &'static str, directory: &Path) -> Vec<Broker> {
     let ports: Vec<u16> = (0..SIZE).map(|_| free_ports(&[0])).collect();
     let peers: Vec<String> =
@@ -34,14 +35,14 @@ fn java_clients_continue_when_the_leader_is_killed_during_sends() {
     let directory = tempfile::tempdir().unwrap();
     let brokers = members("broker-r", directory.path());
     let mut namesrv = Server::java_namesrv(java, &create_subdir(directory.path(), "names"));
-    // Clients find one master.
+    // List only one member, because the clients see one master for the whole group.
     namesrv.brokers.push(brokers[0].clone());
     let namesrv = namesrv;
     let start_broker = |number: usize, incarnation: u32| {
         let dir = create_subdir(directory.path(), &format!("member-{number}-{incarnation}"));
         Server::single_broker(java, Implementation::Native, &dir, &brokers[number], &namesrv)
     };
-    // None is ready before there is a leader, so all start at once.
+    // Start all members concurrently, because none becomes ready until a leader is elected.
     let mut servers: Vec<Option<Server>> = std::thread::scope(|scope| {
         let starting: Vec<_> = (0..SIZE)
             .map(|number| {

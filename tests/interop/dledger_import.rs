@@ -1,6 +1,7 @@
-//! A Java DLedger broker's directory is imported: our broker and an ordinary Java master go on with it, each with a copy of its own.
+//! Import of a Java DLedger broker's store. An mqcontainer broker and an ordinary Java master must each be able to run
+//! on their own imported copy.
 //!
-//! `INTEROP_IMPORT_MEMBERS=3 cargo test --test interop dledger_import` does it with a group of three; by default it has one member.
+//! The group has one member by default. `INTEROP_IMPORT_MEMBERS=3 cargo test --test interop dledger_import` uses three.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +13,7 @@ use crate::server::{Broker, Implementation, Server, free_ports, skip_with_java_p
 use crate::toolchain::Java;
 use crate::{run, toolchain};
 
-/// Small files, so that there are several; offsets are written soon.
+/// Small commit log files, so that there are several, and frequent flushes of the consumer offsets.
 const STORE_CONFIG: &str = "mappedFileSizeCommitLog=1048576\nflushConsumerOffsetInterval=1000";
 const NAME: &str = "broker-a";
 
@@ -36,7 +37,10 @@ fn a_java_dledger_log_is_imported_as_a_plain_commit_log() {
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         println!("{}{printed}", String::from_utf8_lossy(&output.stderr));
         assert!(printed.contains("mappedFileSizeCommitLog = 1048576"), "{printed}");
-        assert!(fs::read_dir(broker.store.join("commitlog")).unwrap().count() > 1, "several files");
+        assert!(
+            fs::read_dir(broker.store.join("commitlog")).unwrap().count() > 1,
+            "the commit log must have several files"
+        );
         let server = match peer {
             Implementation::Native => Server::native(&dir, vec![broker], None),
             Implementation::Java => {
@@ -52,15 +56,16 @@ fn a_java_dledger_log_is_imported_as_a_plain_commit_log() {
         }
     }
     let after: Vec<_> = roots.iter().map(|root| fingerprint_files(root)).collect();
-    assert!(before == after, "an import changes nothing of what it reads");
+    assert!(before == after, "the import must not modify the source stores");
 }
 
-/// A Java group writes, is refused to the importer while it runs, and is killed. Returns the roots of its members.
+/// Writes messages to a Java DLedger group, checks that the import rejects the stores while it runs, and kills the
+/// group. Returns the members' store directories.
 fn write_java_stores(java: &Java, directory: &Path, manifest: &str, moved: &str) -> Vec<PathBuf> {
     let brokers = members(directory);
     let names = create_subdir(directory, "names");
     let mut namesrv = Server::java_namesrv(java, &names);
-    // Clients find one master.
+    // List only one member, because the clients see one master for the whole group.
     namesrv.brokers.push(brokers[0].clone());
     let start = |number: usize| {
         let dir = create_subdir(directory, &format!("member-{number}"));
@@ -79,7 +84,8 @@ fn write_java_stores(java: &Java, directory: &Path, manifest: &str, moved: &str)
     roots
 }
 
-/// What was committed is on the leader's disk: a killed broker forgets the rest.
+/// Waits until the committed consumer offsets are on the leader's disk, because a killed broker loses unflushed
+/// offsets.
 fn await_offsets(roots: &[PathBuf], names: &[String]) {
     let deadline = Instant::now() + Duration::from_secs(300);
     let key = format!("\"{}@{}\"", names[0], names[2]);
@@ -117,7 +123,8 @@ fn import(roots: &[PathBuf], to: &Path) -> Output {
     command.args(["--delay-levels", levels]).arg("--to").arg(to).output().unwrap()
 }
 
-/// Every file below a folder: when it was changed, and what is in it unless it is one of the huge and mostly empty ones.
+/// Returns the modification time, size and CRC of every file under `root`. The CRC is 0 for files above 16 MiB, which
+/// are mostly empty.
 fn fingerprint_files(root: &Path) -> BTreeMap<PathBuf, (SystemTime, u64, u32)> {
     let (mut pending, mut files) = (vec![root.to_owned()], BTreeMap::new());
     while let Some(path) = pending.pop() {

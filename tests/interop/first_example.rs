@@ -1,4 +1,4 @@
-//! README's first message, by the command that stands there, against the configuration that is used when there is none.
+//! Tests of the README's examples. They run the README's own commands against the built-in default configuration.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use crate::run::ClientProgram;
 use crate::server::{Server, skip_with_java_peer};
 use crate::toolchain;
 
-/// Messages the example sends.
+/// Number of messages that the example sends.
 const SENT: usize = 8;
 
 #[test]
@@ -33,7 +33,7 @@ fn the_grpc_client_receives_what_it_sent() {
     assert!(output.contains(&format!("received {id}: hello, gRPC")), "{output}");
 }
 
-/// What the example in this folder prints.
+/// Runs the example in directory `example` and returns its output, or `None` if the test is skipped.
 fn run(example: &str, program: &str) -> Option<String> {
     if skip_with_java_peer() {
         return None;
@@ -54,11 +54,15 @@ fn run(example: &str, program: &str) -> Option<String> {
     Some(ClientProgram::start(command, &server).expect_success(&[&server]))
 }
 
-/// The command of README that runs the example.
+/// Returns the command from the README that runs the example.
 fn command(example: &str) -> Command {
     let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md")).unwrap();
     let line = readme.lines().filter_map(|line| line.strip_prefix("$ mvn ")).find(|line| line.contains(example));
     let mut command = Command::new("mvn");
-    command.args(line.expect("README runs the program").split_whitespace().take_while(|word| *word != "#"));
+    command.args(
+        line.expect("the README has a command that runs the example")
+            .split_whitespace()
+            .take_while(|word| *word != "#"),
+    );
     command
 }

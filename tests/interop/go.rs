@@ -1,4 +1,4 @@
-//! The Go client.
+//! Tests with the stock Go client.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Our brokers registered at a Java NameServer and used through it.
+//! Tests of mqcontainer brokers that register with a Java NameServer, through which the clients find them.
 
 use crate::server::{Broker, Server, skip_with_java_peer};
 use crate::{run, toolchain};

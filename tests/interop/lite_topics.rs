@@ -1,4 +1,5 @@
-//! Lite topics with the requests of Java's Proxy and of mqadmin, in a store that changes hands.
+//! Lite topic tests that use the requests of the Java Proxy and mqadmin, on a store that mqcontainer and Java open in
+//! turn.
 
 use crate::server::{Broker, Implementation};
 use crate::store_swap::start;
@@ -15,7 +16,7 @@ fn lite_topics_survive_a_store_swap_with_java() {
             .enumerate()
     {
         if incarnation == 3 {
-            // The last one makes the queues of what both have written into the log.
+            // The last broker must rebuild the consume queues from a commit log that both implementations have written.
             std::fs::remove_dir_all(broker.store.join("consumequeue")).unwrap();
         }
         let server = start(java, peer, directory.path(), &broker);

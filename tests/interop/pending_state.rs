@@ -1,4 +1,5 @@
-//! One store changes hands with timers, open transactions and popped messages in it.
+//! Store swap between mqcontainer and Java while the store holds pending timers, open transactions and in-flight POP
+//! messages.
 
 use crate::server::{Broker, Implementation};
 use crate::store_swap::start;

@@ -1,11 +1,11 @@
-//! A real Prometheus, with the configuration and the rules of `examples/prometheus`, watches three containers under load while brokers are killed, taken
-//! away, added and started again. Nothing it scrapes is dropped, no counter goes back without a restart, and the queries of docs/operations/monitoring.md
-//! have answers.
+//! Monitoring test with a real Prometheus that uses the configuration and rules of `examples/prometheus`. It scrapes
+//! three containers under load while brokers are killed, removed, added and restarted. No sample may be dropped, no
+//! counter may decrease without a restart, and the queries in docs/operations/monitoring.md must return results.
 //!
 //! ```text
 //! container 0: NameServer, a      never stops
-//! container 1: b, e               is killed, and then finds the port of b taken
-//! container 2: c, slave of a      loses the slave and gets it back, gets d
+//! container 1: b, e               is killed, and restarts while the port of b is in use
+//! container 2: c, slave of a      the slave is removed and added again; d is added
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ const CONTAINERS: usize = 3;
 /// `maxMessageSize` of the brokers.
 const MESSAGE_BYTES_MAX: usize = 65_536;
 
-/// What Prometheus counts when it does not take a sample as it was scraped.
+/// Prometheus counters that increase when it rejects a scraped sample.
 const DROPPED_SAMPLE_COUNTERS: [&str; 6] = [
     "prometheus_target_scrapes_sample_duplicate_timestamp_total",
     "prometheus_target_scrapes_sample_out_of_order_total",
@@ -43,7 +43,7 @@ const DROPPED_SAMPLE_COUNTERS: [&str; 6] = [
     "prometheus_target_scrape_pool_exceeded_label_limits_total",
 ];
 
-/// Labels and value of each series of an answer.
+/// The labels and value of each series in a query result.
 type QueryResult = Vec<(BTreeMap<String, String>, f64)>;
 
 struct Prometheus {
@@ -52,7 +52,8 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    /// Watches these addresses as the example says, with a second for each of its minutes.
+    /// Starts Prometheus with the example configuration and the given targets. It also loads a copy of the alert rules
+    /// whose `for` durations are in seconds instead of minutes.
     async fn start(dir: &Path, targets: &[String]) -> Outcome<Prometheus> {
         let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/prometheus");
         let rules = fs::read_to_string(examples.join("alerts.yml"))?;
@@ -81,7 +82,7 @@ impl Prometheus {
         let deadline = Instant::now() + DEADLINE;
         while get(address, "/-/ready").await.map(|(status, _)| status).ok() != Some(200) {
             let is_alive = !prometheus.program.has_exited() && Instant::now() < deadline;
-            assert!(is_alive, "Prometheus does not become ready:\n{}", prometheus.program.output());
+            assert!(is_alive, "Prometheus did not become ready:\n{}", prometheus.program.output());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         Ok(prometheus)
@@ -104,15 +105,15 @@ impl Prometheus {
         Ok(data["result"].as_array().ok_or("no series")?.iter().filter_map(series).collect())
     }
 
-    /// Waits until the only series of an answer has this value.
+    /// Waits until the query returns exactly one series with the given value.
     async fn until(&self, query: &str, value: f64) {
         let is_match = |result: QueryResult| result.iter().map(|(_, candidate)| *candidate).eq([value]);
         until(&format!("{query} is {value}"), || async { self.query(query).await.is_ok_and(is_match) }).await;
     }
 
-    /// Waits until an alert fires, or is over, for a series with this label.
+    /// Waits until the alert with the given label is firing or, if `fires` is false, has resolved.
     async fn until_alert(&self, alert: &str, fires: bool, (name, value): (&str, &str)) {
-        let description = format!("{alert} of {name}={value} {}", if fires { "fires" } else { "is over" });
+        let description = format!("{alert} of {name}={value} {}", if fires { "fires" } else { "is resolved" });
         until(&description, || async {
             let Ok(data) = self.api("alerts").await else { return false };
             let is_match =
@@ -123,11 +124,13 @@ impl Prometheus {
         .await;
     }
 
-    /// Each query of docs/operations/monitoring.md has the series that stand beside it, 0 where they say 0.
+    /// Asserts that each query in docs/operations/monitoring.md returns the series documented next to it. The value
+    /// must be 0 exactly where the documented value is 0.
     async fn assert_documented_queries(&self) -> Outcome<()> {
         let manual = include_str!("../../docs/operations/monitoring.md");
-        let (_, table) = manual.split_once("## Common queries").ok_or("no such part")?;
-        let (table, _) = table.split_once("\n## ").ok_or("no end")?;
+        let (_, table) =
+            manual.split_once("## Common queries").ok_or("the manual has no section with common queries")?;
+        let (table, _) = table.split_once("\n## ").ok_or("no section follows the common queries")?;
         let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "));
         let mut query_count = 0;
         for (question, rest) in rows.skip(1) {
@@ -144,7 +147,7 @@ impl Prometheus {
                     labels.iter().all(|(name, value)| candidate.get(*name).is_some_and(|candidate| candidate == value))
                         && (*number == 0.0) == (value == "0")
                 };
-                assert!(result.iter().any(is_match), "{question} {query}: not {expected} but {result:?}");
+                assert!(result.iter().any(is_match), "{question} {query}: expected {expected}, got {result:?}");
                 query_count += 1;
             }
         }
@@ -152,12 +155,13 @@ impl Prometheus {
         Ok(())
     }
 
-    /// All samples of all scrapes are there, and containers that were not stopped have answered since then; all rules could be evaluated.
+    /// Asserts that no sample was dropped, that every container except `killed` responded to all scrapes after `since`,
+    /// and that all rules were evaluated without errors.
     async fn assert_no_samples_dropped(&self, killed: &str, since: Instant) -> Outcome<()> {
         let dropped = "max_over_time((scrape_samples_scraped - scrape_samples_post_metric_relabeling)[1h:1s])";
         let dropped = self.query(dropped).await?;
         assert!(dropped.len() == CONTAINERS && dropped.iter().all(|(_, samples)| *samples == 0.0), "{dropped:?}");
-        // On a busy machine a scrape may take longer than the second it has.
+        // Ignore scrapes that timed out, because a busy machine may exceed the timeout of one second.
         let failed_scrapes =
             format!("up{{instance!=\"{killed}\"}} == 0 and on (instance) scrape_duration_seconds < 0.9");
         let failed_scrapes =
@@ -175,7 +179,8 @@ impl Prometheus {
         Ok(())
     }
 
-    /// Those of the container that was killed, and of the two brokers that were taken away and added again.
+    /// Asserts that counters were reset only in the killed container and in the two brokers that were removed and added
+    /// again.
     async fn assert_counters_reset_only_on_restart(&self, killed: &str) -> Outcome<()> {
         let names = |family: &&Family| match family.kind {
             Kind::Counter => vec![family.name.to_owned()],
@@ -199,17 +204,17 @@ impl Prometheus {
             }
         }
         assert!(unexpected.is_empty(), "{unexpected:#?}");
-        // The others have counted little before.
+        // Only b must show a reset. The other restarted brokers may have counted too little for a reset to be visible.
         assert!(restarted.contains("b"), "{restarted:?}");
         Ok(())
     }
 }
 
-/// Three containers, whether they run or not.
+/// The ports and processes of the three containers, each of which may be running or stopped.
 struct Fleet {
     dir: PathBuf,
     namesrv: u16,
-    /// For the container's own requests.
+    /// The containers' admin ports, which serve requests such as `addBroker`.
     admin: [u16; CONTAINERS],
     http: [u16; CONTAINERS],
     running: [Option<ChildProcess>; CONTAINERS],
@@ -222,7 +227,7 @@ impl Fleet {
         Fleet { dir: dir.to_owned(), namesrv: free_ports(&[0]), admin, http, running: [const { None }; CONTAINERS] }
     }
 
-    /// Starts one with these brokers.
+    /// Starts container `number` with the given brokers.
     fn start(&mut self, number: usize, brokers: &[&Broker]) -> Outcome<()> {
         let (dir, namesrv) = (self.dir.display(), self.namesrv);
         let namesrv_table = format!("[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{dir}/kvConfig.json\"\n");
@@ -253,7 +258,7 @@ impl Fleet {
         format!("127.0.0.1:{}", self.admin[number])
     }
 
-    /// `mqcontainer bench` against all of them, until it is dropped.
+    /// Runs `mqcontainer bench` against the cluster until the returned process is dropped.
     fn bench(&self, subcommand: &str, topic: &str, extra_args: &[&str]) -> Outcome<ChildProcess> {
         let mut command = mqcontainer();
         command
@@ -268,7 +273,7 @@ fn mqcontainer() -> Command {
     Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
 }
 
-/// A broker and its file, which containers read and `addBroker` names.
+/// A broker's port and configuration file. Containers include the file, or receive its path in `addBroker`.
 struct Broker {
     port: u16,
     conf: PathBuf,
@@ -371,7 +376,8 @@ async fn until_routed(client: &Peer, fleet: &Fleet, topic: &str) {
     }
 }
 
-/// A consumer gives a message up.
+/// Sends a message and then sends it back as a consumer would, with a delay level that moves it to the dead letter
+/// queue.
 async fn send_to_dead_letter_queue(client: &Peer, broker: &str) -> Outcome<()> {
     let sent = client.call(broker, send_command("orders", None, Bytes::from_static(b"cannot be read"))).await?;
     let (_, offset) = message_id::decode(SendResponse::decode(&sent.ext)?.msg_id).ok_or("no message id")?;

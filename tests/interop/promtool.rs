@@ -1,7 +1,8 @@
-//! `promtool check metrics` parses our responses, and reports only what `promtool.txt` lists.
+//! Lint of the `/metrics` output. `promtool check metrics` must parse it and report only the findings in
+//! `promtool.txt`.
 //!
-//! That list is promtool's report on the series of revision ae101f9. Their names are Java's or already in use, so they
-//! stay. A new series must not add to the list.
+//! That file is promtool's report on the series of revision ae101f9. Their names come from Java or are already in use,
+//! so they cannot change. A new series must not add a finding.
 
 use std::io::{Seek, Write};
 use std::process::Command;
@@ -15,7 +16,7 @@ use mqcontainer::protocol::command::Command as Request;
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, until};
 use crate::toolchain;
 
-/// The lines of promtool's report that are not in the list. A parse error is such a line.
+/// Returns the lines of promtool's report that are not in `promtool.txt`, including parse errors.
 fn new_findings(response: &[u8]) -> Outcome<Vec<String>> {
     let mut input = tempfile::tempfile()?;
     input.write_all(response)?;
@@ -43,7 +44,7 @@ async fn promtool_reports_nothing_new_about_a_container() -> Outcome<()> {
     client.send(&format!("127.0.0.1:{broker}"), "T", "m").await?;
     let metadata = Request { code: request::CONTROLLER_GET_METADATA_INFO, ..Request::default() };
     client.ask(&format!("127.0.0.1:{controller}"), metadata).await?;
-    // Histograms from the long-lived recorder and from a broker, and the Proxy.
+    // Wait for a histogram from the long-lived recorder, a histogram from a broker, and a series from the Proxy.
     let expected =
         ["\nrequest_latency_microseconds_bucket{", "\nrocketmq_message_size_bucket{", "\nrocketmq_proxy_up{"];
     until("the response has every kind of series", || async {

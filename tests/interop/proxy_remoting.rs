@@ -1,4 +1,5 @@
-//! Java's client of the remoting protocol that knows only the Proxy's address. Its administrator goes to the NameServer.
+//! Tests of the Java remoting client when it knows only the Proxy's address. The admin client still uses the
+//! NameServer.
 
 use crate::grpc::deployment::{Deployment, Layout};
 use crate::{run, toolchain};
@@ -8,8 +9,8 @@ fn with_a_proxy_colocated_with_brokers() {
     let Some(java) = toolchain::java() else { return };
     let deployment = Deployment::start(Layout::Colocated).unwrap();
     let scenario_names = "transaction.checked send.batch send.auto_topic send.max_size fields.all pull.held lite.commit \
-                 offsets.range offsets.by_time orderly.give_up retry.dead_letter reply.answered sql92.wrong \
-                 rebalance.notified admin.reset_offset admin.connections admin.running_info";
+         offsets.range offsets.by_time orderly.give_up retry.dead_letter reply.answered sql92.wrong \
+         rebalance.notified admin.reset_offset admin.connections admin.running_info";
     run::scenarios_through_proxy(java, &deployment.proxy(), &deployment.remoting, false, scenario_names);
 }
 

@@ -1,5 +1,5 @@
-//! A log copied between us and Java, in both directions, with SYNC_MASTER and two copies: byte for byte, over restarts and kills of
-//! either side.
+//! Replication between mqcontainer and Java in both directions, with SYNC_MASTER and two replicas. The commit logs must
+//! stay identical, byte for byte, across restarts and kills of either side.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 use crate::server::{Broker, Implementation, Server, implementation_under_test};
 use crate::{run, toolchain};
 
-/// Never a measure of speed; a Java slave waits 5 s before it connects again.
+/// A generous limit that only detects a hang. A Java slave waits 5 s before it reconnects.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Each send is answered SEND_OK only when the slave has it: StoreWriter takes nothing less.
+/// Master settings with which a send returns SEND_OK only once the slave has the message. `StoreWriter` accepts no
+/// other status.
 const MASTER: &str = "brokerRole=SYNC_MASTER\ntotalReplicas=2\ninSyncReplicas=2\nslaveTimeout=300000\n";
 const SLAVE: &str = "brokerRole=SLAVE\ntotalReplicas=2\ninSyncReplicas=2\n";
 
@@ -26,7 +27,8 @@ fn a_native_slave_replicates_a_java_master() {
     run_replication_scenario(Implementation::Java, implementation_under_test());
 }
 
-/// Writes, restarts the slave, writes, kills the master, writes; the two logs are the same each time.
+/// Writes messages three times, with a slave restart and a master kill in between. The commit logs must be equal after
+/// each write.
 fn run_replication_scenario(master: Implementation, slave: Implementation) {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
@@ -58,8 +60,8 @@ fn run_replication_scenario(master: Implementation, slave: Implementation) {
     native_server.stop();
 }
 
-/// Waits until the files of the follower name the topics, groups and offsets that those of the leader name. A Java slave asks its
-/// master once a minute.
+/// Waits until the slave's metadata files list the same topics, groups and consumer offsets as the master's. A Java
+/// slave fetches them once a minute.
 fn await_same_metadata(master_broker: &Broker, slave_broker: &Broker, servers: &[&Server]) {
     let tables = [
         ("topics.json", "topicConfigTable"),
@@ -68,7 +70,7 @@ fn await_same_metadata(master_broker: &Broker, slave_broker: &Broker, servers: &
     ];
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
     for (file, table) in tables {
-        // A table that never had anything in it may have no file.
+        // The file may not exist if the table has always been empty.
         let names = |broker: &Broker| -> BTreeSet<String> {
             let content = fs::read(broker.store.join("config").join(file)).unwrap_or_default();
             let content: serde_json::Value = mqcontainer::protocol::json::from_java(&content).unwrap_or_default();
@@ -92,7 +94,7 @@ fn create_subdir(directory: &Path, name: &str) -> std::path::PathBuf {
     path
 }
 
-/// Waits until the follower has all bytes of the leader.
+/// Waits until the slave's commit log is identical to the master's.
 fn await_same_commit_log(master_broker: &Broker, slave_broker: &Broker, servers: &[&Server]) {
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
     while let Some(difference) =
@@ -104,7 +106,8 @@ fn await_same_commit_log(master_broker: &Broker, slave_broker: &Broker, servers:
     }
 }
 
-/// Where two commit logs differ. A file that is there on one side only was made ahead: it must be empty.
+/// Describes the first difference between two commit logs, or reports that both are empty. A file that exists on only
+/// one side was preallocated and must contain only zeros.
 fn difference(master_log: &Path, slave_log: &Path) -> Option<String> {
     let names = |dir: &Path| -> BTreeSet<String> {
         let entries = fs::read_dir(dir).into_iter().flatten();
@@ -122,10 +125,11 @@ fn difference(master_log: &Path, slave_log: &Path) -> Option<String> {
         }
         written |= one.iter().any(|byte| *byte != 0);
     }
-    (!written).then(|| "nothing is written".to_owned())
+    (!written).then(|| "both commit logs are empty".to_owned())
 }
 
-/// A Java master gives an empty slave its newest file only, and says where its queues end.
+/// A Java master sends only its newest commit log file to an empty slave, so the slave must get the max offsets of the
+/// queues from the master.
 #[test]
 fn a_late_native_slave_learns_the_max_offsets_of_a_java_master() {
     let Some(java) = toolchain::java() else { return };
@@ -167,7 +171,7 @@ fn a_late_native_slave_learns_the_max_offsets_of_a_java_master() {
         std::thread::sleep(Duration::from_millis(200));
     }
     assert!(files(&slave_broker).first() > files(&master_broker).first(), "{:?}\n{}", files(&master_broker), logs());
-    // Each queue of the master that has a message, with its end.
+    // The `queueEnds` file must list each non-empty queue of the master with its max offset.
     let reported_ends = fs::read_to_string(slave_broker.store.join("queueEnds")).unwrap_or_default();
     let queues = fs::read_dir(master_broker.store.join("consumequeue")).unwrap().flat_map(|topic| {
         let topic = topic.unwrap();

@@ -1,4 +1,4 @@
-//! Request and reply: a producer asks, a consumer answers.
+//! Request-reply messages: a producer sends a request and a consumer replies.
 
 use crate::{run, server, toolchain};
 

@@ -1,4 +1,4 @@
-//! Messages handed back: %RETRY% and the dead letter queue.
+//! Messages that consumers send back: the `%RETRY%` topic and the dead letter queue.
 
 use crate::{run, server, toolchain};
 

@@ -1,4 +1,4 @@
-//! Runs one client program with a deadline and reads its verdict.
+//! Runner for client programs. It enforces a deadline and checks their `PASS` and `FAIL` lines.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use crate::server::{MESSAGE_DELAY_LEVEL, Server};
 use crate::toolchain::Java;
 
-/// No program takes longer, unless it hangs.
+/// A generous limit that a program exceeds only if it hangs.
 const DEADLINE: Duration = Duration::from_secs(900);
 
-/// Consumers look at their queues every 2 s instead of 20 s, so that a new %RETRY% topic is read at once.
+/// Makes consumers rebalance every 2 s instead of 20 s, so that they start reading a new `%RETRY%` topic promptly.
 const FAST_REBALANCE: &str = "-Drocketmq.client.rebalance.waitInterval=2000";
 
-/// A Java virtual machine that starts fast and needs little. A server would make itself a certificate for TLS first, which nobody here
-/// speaks: two thirds of the CPU of its start.
+/// Returns a `java` command tuned for fast startup and low resource use. Server-side TLS is disabled: it is unused
+/// here, and generating the certificate takes two thirds of a server's startup CPU time.
 pub fn jvm(class_path: &str) -> Command {
     let mut java = Command::new("java");
     java.args([
@@ -30,7 +30,7 @@ pub fn jvm(class_path: &str) -> Command {
     java
 }
 
-/// Runs scenarios of both client versions against the server. A name is a scenario or a whole family.
+/// Runs scenarios against the server with both client versions. Each name selects a scenario or a whole family.
 pub fn scenarios(java: &Java, server: &Server, names: &[&str]) {
     for class_path in [&java.client_5_5_0, &java.client_4_9_8] {
         client(
@@ -43,21 +43,22 @@ pub fn scenarios(java: &Java, server: &Server, names: &[&str]) {
     }
 }
 
-/// As `scenarios`, but with the client's own pace of rebalancing.
+/// Like `scenarios`, but with the client's default rebalance interval.
 pub fn scenarios_with_default_rebalance(java: &Java, server: &Server, names: &[&str]) {
     for class_path in [&java.client_5_5_0, &java.client_4_9_8] {
         client(class_path, server, "Scenarios", &[&[MESSAGE_DELAY_LEVEL, "threads=6"], names].concat(), &[]);
     }
 }
 
-/// Runs scenarios of 5.5.0, named with blanks between them, whose producers and consumers take a Proxy for their NameServer.
+/// Runs scenarios with the 5.5.0 client, whose producers and consumers use `proxy` as their NameServer address. `names`
+/// is separated by spaces.
 pub fn scenarios_through_proxy(java: &Java, server: &Server, proxy: &str, tls: bool, names: &str) {
     let arguments: Vec<&str> = [MESSAGE_DELAY_LEVEL, "threads=3"].into_iter().chain(names.split(' ')).collect();
     let flags = [FAST_REBALANCE, &format!("-Dinterop.proxy={proxy}"), &format!("-Dtls.enable={tls}")];
     client(&java.client_5_5_0, server, "Scenarios", &arguments, &flags);
 }
 
-/// Runs one of our Java programs: `program namesrvAddr arguments`.
+/// Runs a Java test program as `program namesrvAddr arguments` and asserts that it passes.
 pub fn java(java: &Java, server: &Server, program: &str, arguments: &[&str]) {
     client(&java.client_5_5_0, server, program, arguments, &[FAST_REBALANCE]);
 }
@@ -70,7 +71,7 @@ fn command(class_path: &str, server: &Server, program: &str, arguments: &[&str],
     let home = server.directory().join("client-home");
     fs::create_dir_all(&home).unwrap();
     let mut command = jvm(class_path);
-    // mqadmin consumerStatus leaves a directory where it was started.
+    // Set the working directory, because `mqadmin consumerStatus` creates a directory in it.
     command
         .current_dir(server.directory())
         .arg(format!("-Duser.home={}", home.display()))
@@ -82,12 +83,13 @@ fn command(class_path: &str, server: &Server, program: &str, arguments: &[&str],
     command
 }
 
-/// Runs a program to its end. It must exit with 0 and print at least one PASS and no FAIL.
+/// Runs a program to completion. It must exit with 0 and print at least one PASS and no FAIL.
 pub fn assert_passes(command: Command, server: &Server) {
     ClientProgram::start(command, server).expect_pass(&[server]);
 }
 
-/// A program that says in between what the test has to do with the servers.
+/// A running client program. It can print `WANT <step>` to request an action on the servers, such as a kill, and then
+/// waits for `confirm_step`.
 pub struct ClientProgram {
     command: Command,
     child: KillOnDrop,
@@ -96,12 +98,12 @@ pub struct ClientProgram {
 }
 
 impl ClientProgram {
-    /// Starts one of our Java programs: `program namesrvAddr arguments`.
+    /// Starts a Java test program as `program namesrvAddr arguments`.
     pub fn java(java: &Java, server: &Server, program: &str, arguments: &[&str]) -> ClientProgram {
         ClientProgram::start(command(&java.client_5_5_0, server, program, arguments, &[FAST_REBALANCE]), server)
     }
 
-    /// Starts a program.
+    /// Starts `command` with its output redirected to a log file in the server's directory.
     pub fn start(mut command: Command, server: &Server) -> ClientProgram {
         let log = server.log_file("client");
         let file = File::create(&log).unwrap();
@@ -110,7 +112,7 @@ impl ClientProgram {
         ClientProgram { command, child, log, deadline: Instant::now() + DEADLINE }
     }
 
-    /// Waits until it wants this of one of so many servers, and says which.
+    /// Waits until the program prints `WANT <step> <index>` with an index below `count`, and returns the index.
     pub fn await_indexed_step(&mut self, step: &str, count: usize, servers: &[&Server]) -> usize {
         let requested_index = |output: &str| {
             let line = |number: &usize| format!("WANT {step} {number}");
@@ -120,13 +122,13 @@ impl ClientProgram {
         requested_index(&text).unwrap()
     }
 
-    /// Waits until it prints `WANT` and this.
+    /// Waits until the program prints `WANT <step>`.
     pub fn await_step(&mut self, step: &str, servers: &[&Server]) {
         let line = format!("WANT {step}");
         self.await_output(&line, servers, |output| output.lines().any(|printed| printed == line));
     }
 
-    /// Waits until what it has printed is enough, and returns it.
+    /// Waits until the program's output satisfies `is_complete`, and returns the output.
     pub fn await_output(
         &mut self,
         description: &str,
@@ -140,27 +142,27 @@ impl ClientProgram {
             }
             let exit_status = self.child.0.try_wait().unwrap();
             if exit_status.is_some() || Instant::now() > self.deadline {
-                self.fail(&format!("did not come to {description}"), exit_status, servers);
+                self.fail(&format!("the program did not reach: {description}"), exit_status, servers);
             }
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
-    /// What it wanted is done.
+    /// Notifies the program that the requested step is done.
     pub fn confirm_step(&mut self) {
-        self.child.0.stdin.as_mut().unwrap().write_all(b"\n").expect("the client reads");
+        self.child.0.stdin.as_mut().unwrap().write_all(b"\n").expect("write to the client program");
     }
 
-    /// Waits for its end, and returns what it printed.
+    /// Waits for the program to exit successfully and returns its output.
     pub fn expect_success(mut self, servers: &[&Server]) -> String {
         let status = self.wait_for_exit();
         if !status.is_some_and(|status| status.success()) {
-            self.fail("did not end with 0", status, servers);
+            self.fail("the program did not exit with code 0", status, servers);
         }
         self.output()
     }
 
-    /// Waits for its end and its verdict.
+    /// Waits for the program to exit, and requires exit code 0, at least one PASS and no FAIL.
     pub fn expect_pass(mut self, servers: &[&Server]) {
         let status = self.wait_for_exit();
         let output = self.output();
@@ -171,7 +173,7 @@ impl ClientProgram {
         }
     }
 
-    /// That of its end; none when the deadline came first.
+    /// Returns the exit status, or `None` if the deadline passes first.
     fn wait_for_exit(&mut self) -> Option<ExitStatus> {
         loop {
             let exit_status = self.child.0.try_wait().unwrap();
@@ -200,7 +202,7 @@ fn lines(output: &str, prefix: &str) -> String {
     output.lines().filter(|line| line.starts_with(prefix)).collect::<Vec<_>>().join("\n")
 }
 
-/// The end of a log: enough to see what happened, not so much that it hides it.
+/// Returns the last 120 lines of a log, to keep failure messages readable.
 pub fn tail(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(120)..].join("\n")

@@ -1,4 +1,5 @@
-//! Producers: sync, async, one way, batches, sizes, topics made on the fly, and every field of a message.
+//! Producer tests: sync, async and one-way sends, batches, size limits, automatic topic creation, and all message
+//! fields.
 
 use crate::{run, server, toolchain};
 

@@ -1,4 +1,4 @@
-//! The servers under test: our container, or Java's NameServer and brokers with the same names and ports.
+//! The servers under test: mqcontainer, or a Java NameServer and Java brokers with the same names and ports.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,26 +17,26 @@ use crate::run::{KillOnDrop, jvm, tail};
 use crate::support::{ports, skip};
 use crate::toolchain::Java;
 
-/// Short levels, so that retries and delays end soon; the last is long enough to kill a broker meanwhile. As an option the clients
-/// hear of it too.
+/// Short delay levels, so that retries and delays finish quickly. The last level is long enough to kill a broker during
+/// the delay. The client programs receive the same string as an argument.
 pub const MESSAGE_DELAY_LEVEL: &str = "messageDelayLevel=1s 2s 3s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 15s";
 
-/// Never a measure of speed: a JVM on a loaded machine takes minutes.
+/// A generous limit that only detects a hang. A JVM can take minutes to start on a loaded machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Which implementation answers.
+/// A server implementation: mqcontainer (`Native`) or Java RocketMQ.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Implementation {
     Native,
     Java,
 }
 
-/// INTEROP_PEER=java tests the scenarios themselves.
+/// Returns `Native` unless `INTEROP_PEER=java` is set, which validates the scenarios themselves against Java.
 pub fn implementation_under_test() -> Implementation {
     match std::env::var("INTEROP_PEER").as_deref() {
         Ok("java") => Implementation::Java,
-        Ok(other) => panic!("INTEROP_PEER={other}: only java is known"),
+        Ok(other) => panic!("INTEROP_PEER={other}: the only supported value is java"),
         Err(_) => Implementation::Native,
     }
 }
@@ -50,15 +50,15 @@ pub fn skip_with_java_peer() -> bool {
     is_java
 }
 
-/// One broker of a server. The port stays the same when the server is started again: message ids carry it.
+/// The settings of one broker. Its port stays the same across restarts, because message ids contain it.
 #[derive(Clone)]
 pub struct Broker {
     pub name: &'static str,
-    /// 0 for a master.
+    /// The `brokerId`, which is 0 for a master.
     pub id: u32,
     pub port: u16,
     pub store: PathBuf,
-    /// Further lines of its .conf.
+    /// Additional lines for the broker's `.conf` file.
     pub extra_config: String,
 }
 
@@ -67,7 +67,7 @@ impl Broker {
         Broker::replica(name, 0, "", directory)
     }
 
-    /// A member of a group, with further lines of its .conf.
+    /// Returns a member of a replica group. `extra_config` is appended to its `.conf` file.
     pub fn replica(name: &'static str, id: u32, extra_config: &str, directory: &Path) -> Broker {
         let store = directory.join(format!("store-{name}-{id}"));
         Broker { name, id, port: free_ports(&[-2, 0, 1]), store, extra_config: extra_config.to_owned() }
@@ -81,7 +81,7 @@ impl Broker {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// A stock .conf file. Small segments, so that a test sees several.
+    /// Returns the contents of a Java-style `.conf` file. Commit log files are small, so that tests span several.
     pub fn properties(&self, namesrv: &str) -> String {
         let store = self.store.display();
         format!(
@@ -98,11 +98,11 @@ impl Broker {
 pub struct Server {
     pub namesrv: String,
     pub brokers: Vec<Broker>,
-    /// The admin port of the container, where addBroker goes to.
+    /// The address of the container's admin port, which serves `addBroker`.
     pub container: Option<String>,
-    /// The Proxy of the built-in configuration.
+    /// The gRPC address of the Proxy, if the server uses the built-in configuration.
     pub grpc: Option<String>,
-    /// The port of its pages, when somebody asks for them later.
+    /// The HTTP port that `await_http_ok` queries, if it is known.
     http: Option<u16>,
     processes: Vec<KillOnDrop>,
     directory: PathBuf,
@@ -111,7 +111,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A NameServer and two masters of the implementation under test, in a directory of their own.
+    /// Starts a NameServer and two masters of the given implementation in a new temporary directory.
     pub fn start(java: &Java, implementation: Implementation) -> Server {
         let temp_dir = tempfile::tempdir().unwrap();
         let directory = temp_dir.path().to_owned();
@@ -124,7 +124,7 @@ impl Server {
         server
     }
 
-    /// Our container with these brokers; with a NameServer inside unless an outside one is given.
+    /// Starts mqcontainer with the given brokers. It embeds a NameServer unless `external_namesrv` is given.
     pub fn native(directory: &Path, brokers: Vec<Broker>, external_namesrv: Option<&str>) -> Server {
         let (http, container) = (free_ports(&[0]), free_ports(&[-2, 0]));
         let namesrv_port = free_ports(&[0]);
@@ -154,8 +154,8 @@ impl Server {
         server
     }
 
-    /// A container of ours as this text describes it, run by this program, whose HTTP port this is; `known` is what clients are told: the NameServers and
-    /// the masters there are in all.
+    /// Starts the mqcontainer binary `program` with the configuration `toml`, and waits for readiness on port `http`.
+    /// `cluster` holds the NameServer addresses and all masters of the cluster, which client programs need.
     pub fn container(program: &Path, directory: &Path, toml: &str, http: u16, cluster: (&str, Vec<Broker>)) -> Server {
         let mut server = Server::empty(directory, cluster.0.to_owned(), cluster.1);
         let file = directory.join("container.toml");
@@ -168,7 +168,7 @@ impl Server {
         server
     }
 
-    /// Waits until a page of a container says 200.
+    /// Waits until an HTTP GET of `path` on the container returns 200.
     pub fn await_http_ok(&self, path: &str) {
         let deadline = Instant::now() + READY_TIMEOUT;
         while !self.http.is_some_and(|port| http_ok(port, path)) {
@@ -177,7 +177,7 @@ impl Server {
         }
     }
 
-    /// Our container as it comes, with the built-in configuration on ports that are free here.
+    /// Starts mqcontainer with the built-in configuration, with its ports replaced by free ones.
     pub fn with_built_in_config() -> Server {
         let temp_dir = tempfile::tempdir().unwrap();
         let directory = temp_dir.path().to_owned();
@@ -196,7 +196,7 @@ impl Server {
         for port in [10911, 10921, 20911, 20921, 20931] {
             remap(port, &[-2, 0, 1]);
         }
-        // In one pass: a free port may be, or end in, one that is still to be moved.
+        // Replace all ports in one pass, because a new port may equal, or end with, a port that has yet to be replaced.
         let words = text.as_bytes().chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit());
         let words: Vec<&[u8]> = words.map(|word| port_map.get(word).map_or(word, Vec::as_slice)).collect();
         fs::write(directory.join("container.toml"), words.concat()).unwrap();
@@ -217,7 +217,7 @@ impl Server {
         server
     }
 
-    /// A Java NameServer alone.
+    /// Starts a Java NameServer without brokers.
     pub fn java_namesrv(java: &Java, directory: &Path) -> Server {
         let port = free_ports(&[0]);
         let mut server = Server::empty(directory, format!("127.0.0.1:{port}"), Vec::new());
@@ -230,7 +230,7 @@ impl Server {
         server
     }
 
-    /// One broker of either implementation, registered at another server's NameServer.
+    /// Starts one broker of either implementation, which registers with the NameServer of `namesrv`.
     pub fn single_broker(
         java: &Java,
         implementation: Implementation,
@@ -267,7 +267,7 @@ impl Server {
         self.container = Some(format!("127.0.0.1:{port}"));
     }
 
-    /// Starts that class of Java's with a file, or our program with the same file.
+    /// Starts a process with the configuration file `conf`: the Java main class `class`, or mqcontainer.
     pub fn add_process(&mut self, java: &Java, implementation: Implementation, class: &str, conf: &Path) {
         let name = conf.file_stem().unwrap().to_string_lossy();
         if implementation == Implementation::Java {
@@ -293,7 +293,7 @@ impl Server {
         self.await_ready(name, || fs::read_to_string(&log).is_ok_and(|text| text.contains("success")));
     }
 
-    /// Without a process yet.
+    /// Returns a `Server` that has no processes yet.
     pub fn empty(directory: &Path, namesrv: String, brokers: Vec<Broker>) -> Server {
         Server {
             namesrv,
@@ -326,7 +326,8 @@ impl Server {
         }
     }
 
-    /// Ends all processes as an operator does, last started first, and waits: stores are left clean.
+    /// Shuts all processes down with SIGTERM in reverse start order and waits for each, so that the stores are closed
+    /// cleanly.
     pub fn stop(mut self) {
         while let Some(mut process) = self.processes.pop() {
             kill_process(Pid::from_child(&process.0), Signal::TERM).unwrap();
@@ -338,12 +339,12 @@ impl Server {
         }
     }
 
-    /// Ends all processes as a failure does.
+    /// Kills all processes with SIGKILL to simulate a crash.
     pub fn kill(&mut self) {
         self.processes.clear();
     }
 
-    /// Keeps all processes from running, their connections stay: a machine that hangs.
+    /// Pauses all processes with SIGSTOP to simulate a hung machine. Their connections stay open.
     pub fn freeze(&self) {
         for process in &self.processes {
             kill_process(Pid::from_child(&process.0), Signal::STOP).unwrap();
@@ -354,12 +355,12 @@ impl Server {
         &self.directory
     }
 
-    /// A file in this server's directory for the output of one process.
+    /// Returns a new path in this server's directory for the output of one process.
     pub fn log_file(&self, name: &str) -> PathBuf {
         self.directory.join(format!("{:03}-{name}.log", self.logs.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// The ends of what the servers printed.
+    /// Returns the last lines of each server process's output.
     pub fn logs(&self) -> String {
         let mut files: Vec<PathBuf> =
             fs::read_dir(&self.directory).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -374,7 +375,7 @@ impl Server {
     }
 }
 
-/// One server for all tests that do not change it; it ends with the last of them.
+/// Returns the server shared by all tests that do not modify it. It is killed when the last reference is dropped.
 pub fn shared(java: &Java) -> Arc<Server> {
     static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
     let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -385,7 +386,7 @@ pub fn shared(java: &Java) -> Arc<Server> {
     })
 }
 
-/// A port that is free together with its neighbours at the given distances.
+/// Claims a port for which the ports at all given offsets from it are free.
 pub fn free_ports(port_offsets: &[i32]) -> u16 {
     ports::claim(port_offsets)
 }

@@ -1,4 +1,4 @@
-//! SQL92 filters: the same answers as Java's own, and stock consumers that filter by them.
+//! SQL92 filter tests. They compare evaluation results with Java's and run stock consumers that use the filters.
 
 use std::fs;
 
@@ -8,12 +8,13 @@ use mqcontainer::protocol::sql92::{Filter, Incomparable};
 use crate::support::rng::SeededRng;
 use crate::{run, server, toolchain};
 
-/// Expressions, each with the properties of one message. `SQL92_SEED` and `SQL92_CASES` ask for others.
+/// Default number of generated cases, each an expression and the properties of one message. `SQL92_CASES` overrides the
+/// count and `SQL92_SEED` the first seed.
 const CASES: u64 = 100_000;
 
 const NAMES: [&str; 6] = ["a", "b", "c", "TAGS", "_x$1", "none"];
 
-/// Values of properties: numbers as Java writes and reads them, and what is none.
+/// Property values: numbers in the formats that Java prints and parses, and non-numeric values.
 const VALUES: [&str; 28] = [
     "0",
     "1",
@@ -50,17 +51,17 @@ const NUMBERS: [&str; 12] =
 
 const OTHER_LITERALS: [&str; 10] = ["'abc'", "'it''s'", "'1'", "'1.5'", "'ä'", "''", "TRUE", "false", "True", "null"];
 
-/// Most of them are refused, or end the expression.
+/// Tokens at the edge of the grammar. Most of them are rejected or end the expression.
 const EDGE_CASE_TOKENS: [&str; 12] =
     ["007", "0L", "9223372036854775808", "5.e-1", "00.5", "0.0", "1e400", "1e-400", "'a", "'''", "1e", "NULL"];
 
-/// What may stand between two words.
+/// Whitespace and comments that may separate two tokens.
 const SEPARATORS: [&str; 10] = [" ", " ", " ", " ", " ", "  ", "\t", "\r\n", "/* * / */", " -- or not\n"];
 
-/// Characters that one in a few expressions gets too many.
+/// Stray fragments, one of which is inserted into about a tenth of the expressions.
 const NOISE: [&str; 16] = ["(", ")", "'", "-", "--", "/*", "*/", ".", ",", "#", "<", "=", "1", "not", " like ", "ü"];
 
-/// Writes an expression word by word.
+/// Generates a random expression token by token.
 struct ExpressionGenerator {
     rng: SeededRng,
     text: String,
@@ -99,7 +100,7 @@ impl ExpressionGenerator {
         }
     }
 
-    /// What may be less or greater than others, mostly.
+    /// Appends an operand that is usually valid in an ordering comparison such as `<`.
     fn numeric_operand(&mut self, depth: usize) {
         match self.rng.below(20) {
             0 => self.operand(depth),
@@ -178,7 +179,7 @@ impl ExpressionGenerator {
     }
 }
 
-/// An expression, and the properties of a message.
+/// Returns a random expression and the properties of a message.
 fn generate_case(seed: u64) -> (String, String) {
     let mut generator = ExpressionGenerator { rng: SeededRng::new(seed), text: String::new() };
     generator.expression(2);
@@ -231,15 +232,19 @@ fn expressions_evaluate_as_in_java() {
         let native = evaluate_native(expression, properties);
         counts.iter_mut().filter(|(result, _)| *result == java).for_each(|(_, count)| *count += 1);
         if native != java {
-            mismatches.push(format!("seed {seed}: Java {java}, ours {native}: {expression:?} with {properties:?}"));
+            mismatches
+                .push(format!("seed {seed}: Java {java}, mqcontainer {native}: {expression:?} with {properties:?}"));
         }
     }
-    println!("Java's answers: {counts:?}");
+    println!("Java's results: {counts:?}");
     assert!(
         mismatches.is_empty(),
         "{} differ:\n{}",
         mismatches.len(),
         mismatches[..mismatches.len().min(20)].join("\n")
     );
-    assert!(count < CASES || counts.iter().all(|(_, count)| *count > 1_000), "each answer often enough: {counts:?}");
+    assert!(
+        count < CASES || counts.iter().all(|(_, count)| *count > 1_000),
+        "each kind of result must occur more than 1,000 times: {counts:?}"
+    );
 }

@@ -1,4 +1,4 @@
-//! A data directory goes from Java to us and back: each reads exactly what the other wrote, and appends.
+//! Store swap between Java and mqcontainer. Each must read exactly what the other wrote, and append to the same store.
 
 use std::path::Path;
 
@@ -29,7 +29,7 @@ fn a_java_store_is_taken_over_and_given_back() {
     run::java(java, &server, "StoreReader", &[&manifest]);
 }
 
-/// A directory of ours, left by kill -9 and then by a clean stop, is a Java directory each time.
+/// Java must be able to open a store that mqcontainer wrote, both after kill -9 and after a graceful shutdown.
 #[test]
 fn a_native_store_opens_in_java() {
     let Some(java) = toolchain::java() else { return };
@@ -51,7 +51,7 @@ fn a_native_store_opens_in_java() {
     run::java(java, &server, "StoreReader", &[&manifest]);
     run::java(java, &server, "StoreWriter", &[&manifest, "500", "6"]);
     server.stop();
-    assert!(!broker.store.join("abort").exists(), "a clean stop removes the abort file");
+    assert!(!broker.store.join("abort").exists(), "a graceful shutdown must remove the abort file");
 
     let server = start(java, Implementation::Java, directory.path(), &broker);
     run::java(java, &server, "StoreReader", &[&manifest]);

@@ -1,4 +1,4 @@
-//! Timers and their recall, also while a store changes hands.
+//! Timer messages and their recall, including across a store swap between Java and mqcontainer.
 
 use std::fs;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -9,9 +9,9 @@ use crate::run::{self, ClientProgram};
 use crate::server::{self, Broker, Implementation, Server};
 use crate::toolchain;
 
-/// Java rolls every timer that waits for more than 2 s, and the timer log has several files.
+/// Settings with which Java rolls every timer that is more than 2 s away, and the timer log spans several files.
 const CONF: &str = "recallMessageEnable=true\ntimerRollWindowSlot=2\nmappedFileSizeTimerLog=1024\n";
-/// Timers and recalls of one stage of TimerSwap, before any is rolled.
+/// Number of timer and recall messages that one stage of `TimerSwap` writes, not counting rolled timers.
 const RECORDS: i64 = 64;
 
 #[test]
@@ -20,7 +20,8 @@ fn timers_are_delivered_on_time() {
     run::scenarios(java, &server::shared(java), &["timer"]);
 }
 
-/// Our slave of a Java master is made master; Java goes on with its store, and we with what Java leaves.
+/// An mqcontainer slave of a Java master is promoted to master. Java then takes over its store, and finally mqcontainer
+/// takes it back.
 #[test]
 fn timers_survive_a_store_swap_with_java() {
     let Some(java) = toolchain::java() else { return };
@@ -39,7 +40,7 @@ fn timers_survive_a_store_swap_with_java() {
         client.await_step(&format!("stop {stage}"), &[&server]);
         if next == Implementation::Native {
             await_checkpoint(&promoted, &server);
-            // Its ordered stop would outlast the timers.
+            // Kill the Java broker, because its graceful shutdown would take longer than the pending timers.
             server.kill();
         } else {
             server.stop();
@@ -53,7 +54,7 @@ fn timers_survive_a_store_swap_with_java() {
     println!("{}", client.expect_success(&[&server]));
 }
 
-/// Waits until a store says that all is delivered that was due by now.
+/// Waits until the broker's timer checkpoint shows that all timers due at the time of the call have been delivered.
 fn await_checkpoint(broker: &Broker, server: &Server) {
     let now = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
     let deadline = Instant::now() + Duration::from_secs(120);

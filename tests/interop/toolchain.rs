@@ -1,4 +1,5 @@
-//! Finds java, mvn and go, and builds the programs once per content under the target directory.
+//! External toolchains. Finds java, mvn and go, and caches the built client programs by source hash under the target
+//! directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,20 +15,21 @@ pub struct Java {
     pub server_5_5_0: String,
 }
 
-/// The Java programs, or `None` where java or mvn are missing.
+/// Builds and returns the Java programs, or `None` if java or mvn is missing.
 pub fn java() -> Option<&'static Java> {
     static JAVA: OnceLock<Java> = OnceLock::new();
     (JAVA.get().is_some() || (is_installed("java", "-version") && is_installed("mvn", "-v")))
         .then(|| JAVA.get_or_init(build_java))
 }
 
-/// The Go program, or `None` where go is missing.
+/// Builds the Go program and returns its path, or `None` if go is missing.
 pub fn go() -> Option<&'static Path> {
     static GO: OnceLock<PathBuf> = OnceLock::new();
     (GO.get().is_some() || is_installed("go", "version")).then(|| GO.get_or_init(build_go).as_path())
 }
 
-/// Whether `tool` runs with the argument `version`. If it does not, the calling test is reported as skipped.
+/// Returns whether `tool` runs successfully with `version_flag`. If it does not, the calling test is reported as
+/// skipped.
 pub fn is_installed(tool: &str, version_flag: &str) -> bool {
     let found = Command::new(tool).arg(version_flag).stdout(Stdio::null()).stderr(Stdio::null()).status();
     let installed = found.is_ok_and(|status| status.success());
@@ -37,7 +39,8 @@ pub fn is_installed(tool: &str, version_flag: &str) -> bool {
     installed
 }
 
-/// Held while mvn runs: two that fetch the same files into an empty repository may spoil them.
+/// Returns the lock to hold while mvn runs. Concurrent runs that download the same files into an empty repository can
+/// corrupt them.
 pub fn lock_maven() -> MutexGuard<'static, ()> {
     static MAVEN_LOCK: Mutex<()> = Mutex::new(());
     MAVEN_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
@@ -78,7 +81,8 @@ pub fn build_cached(language: &str, command: impl FnOnce(&Path, &Path) -> Comman
     build_cached_by_file(language, "", command)
 }
 
-/// The same for a build that depends on just one file of the sources, if that is named.
+/// Like `build_cached`, but only `file` determines whether the cached build is current. If `file` is empty, all source
+/// files do.
 pub fn build_cached_by_file(language: &str, file: &str, command: impl FnOnce(&Path, &Path) -> Command) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop").join(language);
     let mut hash = crc32fast::Hasher::new();
@@ -103,7 +107,8 @@ pub fn build_cached_by_file(language: &str, file: &str, command: impl FnOnce(&Pa
     build
 }
 
-/// Names relative to `source`, so that a copied checkout finds its build.
+/// Hashes the names and contents of all files under `dir`. Names are relative to `source`, so that a copied checkout
+/// still finds its cached build.
 fn hash_files(source: &Path, dir: &Path, hash: &mut crc32fast::Hasher) {
     let mut names: Vec<PathBuf> = fs::read_dir(source.join(dir))
         .unwrap()

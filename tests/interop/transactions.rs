@@ -1,4 +1,4 @@
-//! Transactions and traces of stock clients, and a store that changes hands while transactions are open.
+//! Transactions and message traces with stock clients, and a store swap with Java while transactions are open.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use crate::server::{Broker, Implementation, implementation_under_test};
 use crate::store_swap::start;
 use crate::{run, toolchain};
 
-/// A broker that checks every second, with further lines of its .conf.
+/// Returns a broker that checks open transactions every second. `extra_config` is appended to its `.conf` file.
 fn broker(directory: &Path, extra_config: &str) -> Broker {
     Broker::replica(
         "broker-a",
@@ -41,7 +41,7 @@ fn the_go_client_ends_transactions() {
     run::assert_passes(command, &server);
 }
 
-/// Each broker is killed; Java before it has written any operation.
+/// Each broker is killed instead of shut down. The Java broker is killed before it has written any op record.
 #[test]
 fn open_transactions_survive_a_store_swap_with_java() {
     let Some(java) = toolchain::java() else { return };

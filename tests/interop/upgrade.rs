@@ -1,7 +1,8 @@
-//! Three containers get a newer program one after the other, while an application with Java's stock clients sends and consumes. Each has a master, the
-//! slave of the master next door, a member of a DLedger group and a NameServer.
+//! Rolling upgrade of three containers while an application sends and consumes with the stock Java clients. Each
+//! container runs a master, the slave of the next container's master, a DLedger member and a NameServer.
 //!
-//! `UPGRADE_FROM=/path/to/older/mqcontainer` names the program they begin with, `UPGRADE_TO` the one they get; without them both are this one.
+//! `UPGRADE_FROM=/path/to/older/mqcontainer` selects the initial binary and `UPGRADE_TO` the new one. Both default to
+//! the binary under test.
 
 use std::path::{Path, PathBuf};
 
@@ -44,7 +45,7 @@ fn namesrv_addr(all_ports: &[Ports]) -> String {
     join_entries(all_ports, |_, ports| format!("127.0.0.1:{}", ports.namesrv))
 }
 
-/// `container.toml` of one of them.
+/// Returns the `container.toml` of container `number`.
 fn container_config(number: usize, all_ports: &[Ports], dir: &Path) -> String {
     let Ports { container, http, namesrv, master, slave, member } = all_ports[number];
     let (master_name, slave_name) = (NAMES[number], NAMES[(number + 1) % SIZE]);
@@ -81,7 +82,7 @@ fn an_application_loses_nothing_while_three_containers_are_upgraded() {
         let config = container_config(number, &all_ports, &dir);
         Server::container(program, &dir, &config, all_ports[number].http, (&namesrv_addr(&all_ports), masters))
     };
-    // None is ready before its group has a leader, so all start at once.
+    // Start all containers concurrently, because none becomes ready until the DLedger group has a leader.
     let mut servers: Vec<Option<Server>> = std::thread::scope(|scope| {
         let starting: Vec<_> = (0..SIZE)
             .map(|number| {

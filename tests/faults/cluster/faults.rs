@@ -1,14 +1,14 @@
-//! Faults of the network between a master and its slave, under load, with kill -9 of either while it is at fault.
+//! Network faults between a master and its slave under load, combined with kill -9 of either broker during the fault.
 //!
 //! ```text
-//! names, producers              master, SYNC_MASTER, inSyncReplicas=2            slave
-//!       Host::TEST ------------------ MASTER ============ at fault ============ SLAVE
+//! NameServer, producers         master, SYNC_MASTER, inSyncReplicas=2            slave
+//!       Host::TEST ------------------ MASTER ========== faulty link =========== SLAVE
 //!
-//! load -> fault -> (kill -9, start) -> heal -> SEND_OK again, by itself -> next fault ... -> logs compared
+//! load -> fault -> (kill -9, start) -> heal -> SEND_OK resumes unaided -> next fault ... -> logs compared
 //! ```
 //!
-//! A fault lasts for a number of answers, and a cut at least until both ends have noticed it: that is what
-//! haHousekeepingInterval is for, since a way that is cut closes no connection.
+//! A fault lasts for a number of send responses. A blocked link also stays blocked until both brokers have noticed it.
+//! Blocking closes no connection, so they notice it only through `haHousekeepingInterval`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::namespaces;
 use crate::rng::SeededRng;
 use crate::support::{Outcome, Peer, until};
 
-/// Silence is noticed soon.
+/// Settings that make the brokers detect a silent replication connection quickly.
 const SHORT_HA_TIMEOUTS: &str = "haSendHeartbeatInterval = 500\nhaHousekeepingInterval = 2000\n";
 
 const MASTER: Host = Host(1);
@@ -33,9 +33,9 @@ const SLAVE: Host = Host(2);
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Partitioned,
-    /// Nothing the master sends arrives.
+    /// All packets from the master to the slave are dropped.
     MasterToSlaveBlocked,
-    /// Nothing the slave sends arrives.
+    /// All packets from the slave to the master are dropped.
     SlaveToMasterBlocked,
     PacketLoss,
     PacketDelay,
@@ -92,7 +92,7 @@ struct Scenario {
 }
 
 impl Scenario {
-    /// Each fault once, with a victim each, both in orders of their own.
+    /// Returns each fault once, in random order, paired with a randomly assigned broker to kill.
     fn plan(&mut self) -> Vec<(Fault, Victim)> {
         let mut faults = [
             Fault::Partitioned,
@@ -114,7 +114,7 @@ impl Scenario {
         self.journal.wait_for(before).await;
         let (to_slave, to_master) = self.link_conditions(fault);
         println!(
-            "{fault:?}, {victim:?} dies: {} acknowledged, {} late",
+            "{fault:?}, killing {victim:?}: {} acknowledged, {} unconfirmed",
             self.journal.count(),
             self.journal.unconfirmed()
         );
@@ -122,27 +122,32 @@ impl Scenario {
         self.network.set_link(SLAVE, MASTER, to_master);
         let responses = self.rng.between(6, 30);
         self.wait_for_responses(responses).await;
-        until("a packet is harmed", || async { self.network.has_affected_packets() }).await;
+        until("a packet is dropped or delayed", || async { self.network.has_affected_packets() }).await;
         if to_slave == LinkCondition::BLOCKED || to_master == LinkCondition::BLOCKED {
             let unconfirmed = self.journal.unconfirmed() + self.rng.between(1, 6);
             self.journal.wait_for_unconfirmed(unconfirmed).await;
-            until("both notice the silence", || async { self.ha_connection_state().await == Some((false, false)) })
-                .await;
+            until("both brokers notice the blocked link", || async {
+                self.ha_connection_state().await == Some((false, false))
+            })
+            .await;
         }
         self.kill(victim).await?;
         let responses = self.rng.between(1, 20);
         self.wait_for_responses(responses).await;
-        println!("  heals: {} acknowledged, {} late", self.journal.count(), self.journal.unconfirmed());
+        println!("  healing: {} acknowledged, {} unconfirmed", self.journal.count(), self.journal.unconfirmed());
         let affected_packets = self.network.heal();
-        assert!(affected_packets > 0, "{fault:?} harmed no packet");
+        assert!(affected_packets > 0, "{fault:?} did not drop or delay any packet");
         let healed_at = Instant::now();
-        until("the slave follows again", || async { self.ha_connection_state().await == Some((true, true)) }).await;
+        until("the slave replicates again", || async { self.ha_connection_state().await == Some((true, true)) }).await;
         self.journal.wait_for(self.journal.count() + 1).await;
-        println!("  {affected_packets} packets harmed, SEND_OK {} ms after", healed_at.elapsed().as_millis());
+        println!(
+            "  {affected_packets} packets dropped or delayed, SEND_OK {} ms after healing",
+            healed_at.elapsed().as_millis()
+        );
         Ok(())
     }
 
-    /// From master to slave, and back.
+    /// Returns the conditions of the master-to-slave link and the slave-to-master link.
     fn link_conditions(&mut self, fault: Fault) -> (LinkCondition, LinkCondition) {
         let healthy = LinkCondition::default();
         match fault {
@@ -160,7 +165,7 @@ impl Scenario {
         }
     }
 
-    /// Whether the master has a link to a slave, and the slave one to its master; `None` unless both answer.
+    /// Returns whether the master and the slave each report a replication connection, or `None` if a query fails.
     async fn ha_connection_state(&self) -> Option<(bool, bool)> {
         let client = Peer::new();
         let master = client.ha_status(&self.pair.master.address[0]).await.ok()?;
@@ -168,14 +173,14 @@ impl Scenario {
         Some((!master.ha_connection_info.is_empty(), slave.ha_client_runtime_info.activated))
     }
 
-    /// Waits for so many more answers of either kind.
+    /// Waits for `more` additional send responses, whether acknowledged or unconfirmed.
     async fn wait_for_responses(&self, more: usize) {
         let responses = || self.journal.count() + self.journal.unconfirmed();
         let wanted = responses() + more;
-        until("producers are answered", || async { responses() >= wanted }).await;
+        until("the producers receive responses", || async { responses() >= wanted }).await;
     }
 
-    /// kill -9, and a start while the network is still at fault.
+    /// Kills the victim with SIGKILL and restarts it while the network fault is still active.
     async fn kill(&mut self, victim: Victim) -> Outcome<()> {
         match victim {
             Victim::Neither => {}
@@ -194,7 +199,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// What was acknowledged can be read from the slave at once.
+    /// Kills the master and verifies that every acknowledged message can immediately be read from the slave.
     async fn kill_master(&mut self) -> Outcome<()> {
         self.pair.master.kill()?;
         if let Some(load) = self.load.take() {
@@ -208,7 +213,7 @@ impl Scenario {
         self.kill_master().await?;
         self.pair.start_master().await?;
         let acknowledged = self.journal.check(&self.pair.master.address).await?;
-        assert!(acknowledged >= 5, "something was acknowledged before each fault");
+        assert!(acknowledged >= 5, "at least one message must be acknowledged before each fault");
         self.pair.wait_for_equal_logs().await;
         self.journal.check(&self.pair.slave.address).await?;
         for member in [&self.pair.master, &self.pair.slave] {
@@ -218,7 +223,8 @@ impl Scenario {
     }
 }
 
-/// Every message is in the log once, and those that were acknowledged are there: queues would not show a copy that no queue points to.
+/// Asserts that the commit log holds every acknowledged message and no duplicates. It scans the files, because pulls
+/// would miss a duplicate that no consume queue points to.
 fn check_log(files: &[Vec<u8>], journal: &Journal) {
     let mut copies: BTreeMap<&[u8], usize> = BTreeMap::new();
     for file in files {
@@ -229,16 +235,21 @@ fn check_log(files: &[Vec<u8>], journal: &Journal) {
                     *copies.entry(record.body).or_default() += 1;
                     rest = &rest[record.bytes.len()..];
                 }
-                // The filler of a full file, or where nothing has been written.
+                // This is the padding at the end of a full file, or unwritten space.
                 Err(RecordError::Blank { .. } | RecordError::BadMagic { magic: 0 } | RecordError::NeedMore { .. }) => {
                     break;
                 }
-                Err(error) => panic!("the log holds something else than messages: {error}"),
+                Err(error) => panic!("the commit log contains an invalid record: {error}"),
             }
         }
     }
-    assert!(copies.values().all(|copies| *copies == 1), "messages are in the log more than once");
+    assert!(copies.values().all(|copies| *copies == 1), "the commit log contains duplicate messages");
     for body in journal.bodies() {
-        assert_eq!(copies.get(&body[..]), Some(&1), "{}: acknowledged, not in the log", String::from_utf8_lossy(&body));
+        assert_eq!(
+            copies.get(&body[..]),
+            Some(&1),
+            "{}: acknowledged, but not in the commit log",
+            String::from_utf8_lossy(&body)
+        );
     }
 }

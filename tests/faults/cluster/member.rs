@@ -1,4 +1,4 @@
-//! A process with a store that outlives its kills, in a network namespace of its choice.
+//! A cluster process that can be killed and restarted with the same store, optionally in another network namespace.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,16 +12,17 @@ use rustix::process::Signal;
 use crate::support::Outcome;
 use crate::support::process::Process;
 
-/// On a machine whose disk is nearly full the oldest messages would go, and a broker that was parted could not go on.
+/// Disables forced cleanup. On a machine with a nearly full disk, it would delete the oldest messages, and a
+/// partitioned broker could not catch up.
 pub const NO_FORCED_CLEANUP: &str = "cleanFileForciblyEnable = false\n";
-/// Never a measure of speed.
+/// A generous limit that only detects a hang. It does not test speed.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Where a process runs.
+/// The IP address and network namespace in which a process runs.
 #[derive(Clone, Copy)]
 pub struct NetworkHost {
     pub ip: Ipv4Addr,
-    /// A process in whose network namespace it runs; `None` for that of the test.
+    /// PID of a process in the network namespace, or `None` for the test's own namespace.
     pub namespace_pid: Option<u32>,
 }
 
@@ -29,9 +30,9 @@ impl NetworkHost {
     pub const LOOPBACK: NetworkHost = NetworkHost { ip: Ipv4Addr::LOCALHOST, namespace_pid: None };
 }
 
-/// One of the processes.
+/// One process of a test cluster.
 pub struct Member {
-    /// Of its broker, as lists of brokers are expected elsewhere.
+    /// The address that the process serves. It is an array because the load helpers take a list of brokers.
     pub address: [String; 1],
     host: NetworkHost,
     config_file: PathBuf,
@@ -40,12 +41,12 @@ pub struct Member {
 }
 
 impl Member {
-    /// A process that is configured by this text; its brokers keep their files below `folder`.
+    /// Writes `config_text` to `dir/<name>.toml` without starting the process. The store is expected in `dir/<name>`.
     pub fn new(dir: &Path, name: &str, config_text: &str, endpoint: (NetworkHost, u16)) -> Outcome<Member> {
         Member::from_file(dir.join(format!("{name}.toml")), config_text, endpoint)
     }
 
-    /// The same with a file in Java's form.
+    /// Like `new`, but writes a Java-style `.conf` file.
     pub fn from_conf(dir: &Path, name: &str, config_text: &str, endpoint: (NetworkHost, u16)) -> Outcome<Member> {
         Member::from_file(dir.join(format!("{name}.conf")), config_text, endpoint)
     }
@@ -56,7 +57,8 @@ impl Member {
         Ok(Member { address, host, store_dir: config_file.with_extension(""), config_file, process: None })
     }
 
-    /// Starts it and waits until its store is open; a master that crashed may ask its slave before it serves.
+    /// Starts the process and waits until its store is open. A master that crashed may still query its slave before it
+    /// serves requests.
     pub fn start(&mut self) -> Outcome<()> {
         let mut command = self.command(env!("CARGO_BIN_EXE_mqcontainer"));
         let level = std::env::var("FAULTS_LOG").unwrap_or_else(|_| "error".to_owned());
@@ -65,7 +67,7 @@ impl Member {
         Ok(())
     }
 
-    /// Starts a class of RocketMQ with its file instead.
+    /// Starts a Java RocketMQ main class with the member's configuration file, instead of mqcontainer.
     pub fn start_java(&mut self, class_path: &str, class: &str) -> Outcome<()> {
         let (mut command, home) = (self.command("java"), self.store_dir.with_extension("home"));
         command
@@ -89,7 +91,7 @@ impl Member {
     fn command(&self, program: &str) -> Command {
         match self.host.namespace_pid {
             None => Command::new(program),
-            // It becomes the program: a kill hits the right one.
+            // `nsenter` execs the program, so signals sent to the child reach the program itself.
             Some(pid) => {
                 let mut command = Command::new("nsenter");
                 command.arg(format!("--net=/proc/{pid}/ns/net")).arg(program);
@@ -98,7 +100,7 @@ impl Member {
         }
     }
 
-    /// The files of its log, oldest first.
+    /// Returns the contents of the commit log files, oldest first.
     pub fn log_files(&self) -> Outcome<Vec<Vec<u8>>> {
         let entries = fs::read_dir(self.store_dir.join("commitlog"))?;
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Outcome<Vec<PathBuf>>>()?;
@@ -106,35 +108,35 @@ impl Member {
         paths.into_iter().map(|path| Ok(fs::read(path)?)).collect()
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL.
     pub fn kill(&mut self) -> Outcome<()> {
         self.process.take().ok_or("not running")?.kill()
     }
 
-    /// SIGTERM, and a clean end.
+    /// Sends SIGTERM and requires a successful exit.
     pub fn stop(&mut self) -> Outcome<()> {
         self.process.take().ok_or("not running")?.stop()
     }
 
-    /// SIGTERM, which a JVM has in its exit status however cleanly it ends.
+    /// Sends SIGTERM and ignores the exit status, because a JVM reports the signal even after a clean shutdown.
     pub fn stop_java(&mut self) -> Outcome<()> {
         let process = self.process.take().ok_or("not running")?;
         process.signal(Signal::TERM)?;
         process.wait_for_exit().map(drop)
     }
 
-    /// SIGSTOP: it stands still until it is told to go on.
+    /// Pauses the process with SIGSTOP until `resume` is called.
     pub fn pause(&self) -> Outcome<()> {
         self.process.as_ref().ok_or("not running")?.signal(Signal::STOP)
     }
 
-    /// SIGCONT.
+    /// Resumes the process with SIGCONT.
     pub fn resume(&self) -> Outcome<()> {
         self.process.as_ref().ok_or("not running")?.signal(Signal::CONT)
     }
 }
 
-/// Waits until two logs are the same, byte for byte.
+/// Waits until the commit logs of two members are identical, byte for byte.
 pub async fn wait_for_equal_logs(one: &Member, other: &Member) {
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
     let [one, other] = [one, other].map(|member| member.store_dir.join("commitlog"));
@@ -144,7 +146,8 @@ pub async fn wait_for_equal_logs(one: &Member, other: &Member) {
     }
 }
 
-/// Where two commit logs differ. A file that is there on one side only was made ahead: it must be empty.
+/// Describes the first difference between two commit logs, or reports that both are empty. A file that exists on only
+/// one side was preallocated and must contain only zeros.
 fn difference(one: &Path, other: &Path) -> Option<String> {
     let file_names = |dir: &Path| -> BTreeSet<String> {
         let entries = fs::read_dir(dir).into_iter().flatten();
@@ -161,5 +164,5 @@ fn difference(one: &Path, other: &Path) -> Option<String> {
         }
         has_data |= one.iter().any(|byte| *byte != 0);
     }
-    (!has_data).then(|| "nothing is written".to_owned())
+    (!has_data).then(|| "both commit logs are empty".to_owned())
 }

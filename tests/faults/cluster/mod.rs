@@ -1,16 +1,17 @@
-//! A master and its slave under load, killed and parted: what was acknowledged by both is on both afterwards, and their logs are
-//! equal. Here kill -9; [`faults`] of the network between them are a page of their own.
+//! Fault tests of replicated brokers under load. After kills and partitions, a master and its slave must both have
+//! every message that both acknowledged, and their commit logs must be equal. This file tests kill -9, and [`faults`]
+//! tests network faults.
 //!
 //! ```text
-//! names (never killed)    master, SYNC_MASTER, inSyncReplicas=2 <--producers    slave, slaveReadEnable
+//! NameServer (never killed)    master, SYNC_MASTER, inSyncReplicas=2 <--producers    slave, slaveReadEnable
 //!
-//! slave killed:  until producers are told FLUSH_SLAVE_TIMEOUT; started again
-//! master killed: everything ever acknowledged is read from the slave; started again
-//! both killed:   the slave comes back first and is read
+//! slave killed:  wait until producers receive FLUSH_SLAVE_TIMEOUT, then restart it
+//! master killed: read every acknowledged message from the slave, then restart the master
+//! both killed:   restart the slave first and read from it
 //! ```
 //!
-//! The moment of a kill is a number of acknowledgements, not a time. `CRASH_SEED=n` repeats a run's draws; a failure prints the
-//! seed.
+//! A kill is triggered by a number of acknowledgements, not by elapsed time. A failure prints the seed, and
+//! `CRASH_SEED=n` repeats the random choices of that run.
 
 mod controlled;
 mod dledger;
@@ -35,7 +36,7 @@ enum Victim {
     Both,
 }
 
-/// How often each is killed before the last master of a run.
+/// Number of times that each victim is killed before the final kill of the master.
 const VICTIMS: [(Victim, usize); 3] = [(Victim::Slave, 2), (Victim::Master, 2), (Victim::Both, 2)];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,7 +44,7 @@ async fn sync_flush_keeps_what_both_acknowledged() -> Outcome<()> {
     kill_under_load("SYNC_FLUSH").await
 }
 
-/// The page cache outlives the process.
+/// No fsync is needed here, because the page cache survives the death of a process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn async_flush_survives_process_kills() -> Outcome<()> {
     kill_under_load("ASYNC_FLUSH").await
@@ -56,7 +57,11 @@ async fn kill_under_load(flush: &str) -> Outcome<()> {
     let mut load = Load::start(&pair.master.address, &journal, rng.next());
     for victim in victims(&mut rng) {
         journal.wait_for(journal.count() + rng.between(1, 300)).await;
-        println!("{flush}: {victim:?} dies after {} acknowledgements, {} late", journal.count(), journal.unconfirmed());
+        println!(
+            "{flush}: killing {victim:?} after {} acknowledged and {} unconfirmed sends",
+            journal.count(),
+            journal.unconfirmed()
+        );
         match victim {
             Victim::Slave => {
                 pair.slave.kill()?;
@@ -85,13 +90,13 @@ async fn kill_under_load(flush: &str) -> Outcome<()> {
     journal.check(&pair.slave.address).await?;
     pair.start_master().await?;
     let acknowledged = journal.check(&pair.master.address).await?;
-    assert!(acknowledged > before, "the last round acknowledged something");
+    assert!(acknowledged > before, "the last round must acknowledge a message");
     pair.wait_for_equal_logs().await;
     journal.check(&pair.slave.address).await?;
     pair.stop()
 }
 
-/// All of [`VICTIMS`] in an order of their own.
+/// Returns the kills listed in [`VICTIMS`] in random order.
 fn victims(rng: &mut SeededRng) -> Vec<Victim> {
     let mut victims: Vec<Victim> =
         VICTIMS.into_iter().flat_map(|(victim, times)| std::iter::repeat_n(victim, times)).collect();

@@ -1,12 +1,14 @@
-//! Hosts, each a network namespace with one interface, and the wire between them, which is this process.
+//! Simulated network. Each host is a network namespace with one interface, and this process relays the packets between
+//! them.
 //!
 //! ```text
 //!  the test 198.18.0.1        host 1 198.18.0.2        host 2 198.18.0.3 ...
 //!        |                        |                        |
-//!       TUN ------- Wire::carry: lost? delayed? --------- TUN         one Way for each direction of each pair
+//!       TUN ------- PacketRelay: drop? delay? ----------- TUN     one LinkCondition per pair and direction
 //! ```
 //!
-//! The kernel's own netem is not on every machine, and its chance has no seed. Only to be used in a [`crate::world`].
+//! The kernel's netem is not used, because some machines lack it and its randomness cannot be seeded. Use this module
+//! only inside `namespaces::run_isolated`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::Ipv4Addr;
@@ -21,27 +23,27 @@ use crate::cluster::member::NetworkHost;
 use crate::rng::SeededRng;
 use crate::support::Outcome;
 
-/// A host by its number, and the end of a way.
+/// A host of the simulated network, identified by its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Host(pub usize);
 
 impl Host {
-    /// That of the test and of whatever is never at fault.
+    /// The host of the test itself and of all processes that are never subjected to faults.
     pub const TEST: Host = Host(0);
 }
 
-/// Of the network: addresses for benchmarks of networks (RFC 2544), which nobody routes.
+/// The network prefix. It is reserved for network benchmarks (RFC 2544) and is not routed.
 const PREFIX: [u8; 3] = [198, 18, 0];
-/// The first host's last byte.
+/// The last octet of the first host's address.
 const FIRST_HOST_OCTET: u8 = 1;
 const PACKET_BYTES: usize = 65_536;
 
-/// What happens to packets in one direction.
+/// Packet loss and delay in one direction of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkCondition {
-    /// Of a hundred, how many are lost.
+    /// Percentage of packets that are dropped.
     pub loss_percent: usize,
-    /// Shortest and longest delay in milliseconds; who draws less overtakes.
+    /// Minimum and maximum delay in milliseconds. Each packet gets a random delay, so packets can be reordered.
     pub delay_millis: (usize, usize),
 }
 
@@ -49,7 +51,7 @@ impl LinkCondition {
     pub const BLOCKED: LinkCondition = LinkCondition { loss_percent: 100, delay_millis: (0, 0) };
 }
 
-/// Namespaces and the wire between them.
+/// The hosts' network namespaces and the packet relay between them.
 pub struct Network {
     relay: Arc<PacketRelay>,
     /// Processes that keep the namespaces of the other hosts alive.
@@ -57,7 +59,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// So many hosts beside that of the test, and whole ways. Tasks of the runtime carry the packets.
+    /// Creates the test's host and `extra_hosts` more, connected by healthy links. Tokio tasks relay the packets.
     pub fn create(seed: u64, extra_hosts: usize) -> Outcome<Network> {
         let hosts = || (0..=extra_hosts).map(Host);
         let mut interfaces = Vec::new();
@@ -77,18 +79,18 @@ impl Network {
         Ok(Network { relay, namespace_holders })
     }
 
-    /// Where processes of a host run.
+    /// Returns the address and namespace for processes that run on `host`.
     pub fn network_host(&self, host: Host) -> NetworkHost {
         let namespace_pid = host.0.checked_sub(1).map(|holder| self.namespace_holders[holder].id());
         NetworkHost { ip: host.ip(), namespace_pid }
     }
 
-    /// Changes one direction.
+    /// Sets the condition of the link from `from` to `to`. The opposite direction is unchanged.
     pub fn set_link(&self, from: Host, to: Host, condition: LinkCondition) {
         self.relay.conditions.lock().unwrap()[from.0][to.0] = condition;
     }
 
-    /// Makes all ways whole; returns how many packets were lost or delayed since the last time.
+    /// Restores all links. Returns the number of packets that were dropped or delayed since the previous call.
     pub fn heal(&self) -> usize {
         self.relay
             .conditions
@@ -123,7 +125,7 @@ impl Host {
         format!("host{}", self.0)
     }
 
-    /// Gives the interface its address, in the namespace of this process or of another one.
+    /// Configures the host's interface, first moving it into the network namespace of `namespace_pid` if one is given.
     fn configure(self, namespace_pid: Option<u32>) -> Outcome<()> {
         let (name, address) = (&*self.interface(), format!("{}/24", self.ip()));
         let mut nsenter_prefix: Vec<String> = Vec::new();
@@ -143,7 +145,7 @@ impl Host {
         Ok(())
     }
 
-    /// The host a packet is for; other packets are the kernel's own attempts to find routers.
+    /// Returns the destination host of a packet, or `None` for other traffic, such as the kernel's router discovery.
     fn from_destination(packet: &[u8], hosts: usize) -> Option<Host> {
         let header = packet.first_chunk::<20>()?;
         let host = usize::from(header[19].checked_sub(FIRST_HOST_OCTET)?);
@@ -151,11 +153,11 @@ impl Host {
     }
 }
 
-/// A process in a new namespace, which ends with this one because its input does.
+/// Spawns `cat` in a new network namespace. It exits together with this process, because its stdin is then closed.
 fn spawn_namespace_holder() -> Outcome<Child> {
     let mut holder =
         Command::new("unshare").args(["--net", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    // An echo comes from cat, when the namespace is there.
+    // Once `cat` echoes the line, the namespace exists.
     holder.stdin.as_mut().ok_or("no stdin")?.write_all(b"there?\n")?;
     BufReader::new(holder.stdout.as_mut().ok_or("no stdout")?).read_line(&mut String::new())?;
     Ok(holder)
@@ -168,18 +170,18 @@ fn run(command: &[&str]) -> Outcome<()> {
 
 struct PacketRelay {
     interfaces: Vec<Tun>,
-    /// By where a packet comes from, then by where it goes.
+    /// Link conditions, indexed by source host and then by destination host.
     conditions: Mutex<Vec<Vec<LinkCondition>>>,
     rng: Mutex<SeededRng>,
     affected_packets: AtomicUsize,
 }
 
 impl PacketRelay {
-    /// Everything a host sends.
+    /// Forwards every packet that `from` sends, subject to the link conditions.
     async fn forward_from(self: Arc<Self>, from: Host) {
         let mut packet = vec![0; PACKET_BYTES];
         loop {
-            // The namespaces end before this task.
+            // Receiving fails at the end of the test, because the namespaces are destroyed before this task ends.
             let Ok(length) = self.interfaces[from.0].recv(&mut packet).await else { return };
             let Some(to) = Host::from_destination(&packet[..length], self.interfaces.len()) else { continue };
             match self.delay(from, to) {
@@ -196,7 +198,7 @@ impl PacketRelay {
         }
     }
 
-    /// How long a packet takes; `None` when it is lost.
+    /// Picks the delay of one packet. Returns `None` if the packet is dropped.
     fn delay(&self, from: Host, to: Host) -> Option<Duration> {
         let condition = self.conditions.lock().unwrap()[from.0][to.0];
         let mut rng = self.rng.lock().unwrap();

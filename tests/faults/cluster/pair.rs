@@ -1,4 +1,4 @@
-//! A master and its slave, each a process with a store that outlives its kills, and the NameServer that both know.
+//! A master, its slave and their NameServer. Each is a process that can be killed and restarted with the same store.
 
 use bytes::Bytes;
 use mqcontainer::protocol::codes::response;
@@ -8,7 +8,7 @@ use crate::cluster::member::{self, Member, NetworkHost};
 use crate::load;
 use crate::support::{NO_FAST_FAILURE, Outcome, Peer, broker_table, free_port, send_command, until};
 
-/// Where each of a pair's processes runs.
+/// The hosts on which the three processes run.
 #[derive(Clone, Copy)]
 pub struct PairHosts {
     pub name_server: NetworkHost,
@@ -29,8 +29,8 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Starts the three, with small segments so that files roll, and makes the topics of the load known to both brokers.
-    /// `more` lines go to both.
+    /// Starts the three processes and creates the load's topics on both brokers. Commit log files are small so that
+    /// they roll over. `extra_settings` is appended to the configuration of both brokers.
     pub async fn start(flush: &str, hosts: PairHosts, extra_settings: &str) -> Outcome<Pair> {
         let dir = tempfile::tempdir()?;
         let path = dir.path();
@@ -48,12 +48,12 @@ impl Pair {
         let broker = |host: NetworkHost, port, name: &str, role: &str| {
             format!(
                 "{}{}{role}brokerIP1 = \"{ip}\"\nbrokerIP2 = \"{ip}\"\nstorePathRootDir = \"{}\"\n\
-                 flushDiskType = \"{flush}\"\nmappedFileSizeCommitLog = \"2MiB\"\n{kept}totalReplicas = 2\n\
+                 flushDiskType = \"{flush}\"\nmappedFileSizeCommitLog = \"2MiB\"\n{no_forced_cleanup}totalReplicas = 2\n\
                  inSyncReplicas = 2\nslaveTimeout = 1000\nsyncFlushTimeout = \"1h\"\n{NO_FAST_FAILURE}{extra_settings}",
                 container(host),
                 broker_table("a", port),
                 path.join(name).display(),
-                kept = member::NO_FORCED_CLEANUP,
+                no_forced_cleanup = member::NO_FORCED_CLEANUP,
                 ip = host.ip,
             )
         };
@@ -76,7 +76,8 @@ impl Pair {
         Ok(pair)
     }
 
-    /// Topics travel beside the log; a slave could not give out messages of a topic it has not heard of yet.
+    /// Creates the topics on the master and waits until the slave has them. Topics are synchronized separately from the
+    /// commit log, and a slave cannot serve messages of a topic that it does not know yet.
     async fn create_topics(&self) -> Outcome<()> {
         let (client, queues) = (Peer::new(), i32::try_from(load::QUEUES)?);
         for topic in (0..load::TOPICS).map(load::topic) {
@@ -89,12 +90,12 @@ impl Pair {
         Ok(())
     }
 
-    /// Starts the master and waits until it takes messages.
+    /// Starts the master and waits until it accepts messages.
     pub async fn start_master(&mut self) -> Outcome<()> {
         self.master.start()?;
         let (client, address) = (Peer::new(), &self.master.address[0]);
-        until("the master takes messages", || async {
-            // No two messages are the same: the log is searched for those that are.
+        until("the master accepts messages", || async {
+            // Each probe needs a unique body, because the commit log is later checked for duplicates.
             let body = format!("{:?}", std::time::SystemTime::now());
             let probe = send_command("probe", None, Bytes::from(body));
             let response = client.ask(address, probe).await;
@@ -104,17 +105,17 @@ impl Pair {
         Ok(())
     }
 
-    /// Both brokers in one of the two orders.
+    /// Returns both brokers, with the slave first if `slave_first` is set.
     pub fn members(&mut self, slave_first: bool) -> (&mut Member, &mut Member) {
         if slave_first { (&mut self.slave, &mut self.master) } else { (&mut self.master, &mut self.slave) }
     }
 
-    /// Waits until the slave's log is the master's, byte for byte.
+    /// Waits until the slave's commit log is identical to the master's, byte for byte.
     pub async fn wait_for_equal_logs(&self) {
         member::wait_for_equal_logs(&self.master, &self.slave).await;
     }
 
-    /// Stops all in order.
+    /// Shuts all processes down gracefully.
     pub fn stop(mut self) -> Outcome<()> {
         self.slave.stop()?;
         self.master.stop()?;

@@ -1,4 +1,5 @@
-//! Whatever clients put into messages comes back as it was: from a master, its slave and a DLedger group, before and after kill -9.
+//! Round-trip test of arbitrary message contents. A master, its slave and a DLedger group must return bodies and
+//! properties unchanged, before and after kill -9.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,13 +19,14 @@ use crate::support::{
     until,
 };
 
-/// Messages to each of the two.
+/// Number of messages sent to the master/slave pair, and again to the DLedger group.
 const MESSAGES: usize = 60;
-/// Names that mean something to somebody, and values that look like those of a broker.
+/// Property names, most of which have a special meaning in RocketMQ. `PROPERTY_VALUES` imitates values that a broker
+/// would set.
 const PROPERTY_NAMES: [&str; 8] = ["__CRC32#", "KEYS", "TAGS", "UNIQ_KEY", "WAIT", "INNER_NUM", "MULTI_DISPATCH", "a"];
 const PROPERTY_VALUES: [&str; 6] = ["", "1", "0000000000", "4294967295", "-1", "%LMQ%x,%LMQ%y"];
 
-/// What a producer sends.
+/// The properties and body of a message as the producer sends it.
 #[derive(Clone)]
 struct TestMessage {
     properties: String,
@@ -60,7 +62,7 @@ impl TestMessage {
     }
 }
 
-/// Any characters but the two that separate properties.
+/// Returns random text that may contain any character except the two property separators.
 fn random_text(rng: &mut SeededRng, low: usize, high: usize) -> String {
     let character = |rng: &mut SeededRng| match rng.between(0, 3) {
         0 => char::from_u32(rng.next() as u32 % 0x11_0000).unwrap_or('\u{FFFD}'),
@@ -71,14 +73,14 @@ fn random_text(rng: &mut SeededRng, low: usize, high: usize) -> String {
     characters.filter(|character| !matches!(character, '\u{1}' | '\u{2}')).collect()
 }
 
-/// A topic's name: a folder has it too.
+/// Returns a random valid topic name, which the store also uses as a directory name.
 fn random_topic_name(rng: &mut SeededRng) -> String {
     const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-%|";
     (0..rng.between(1, 127)).map(|_| char::from(LETTERS[rng.between(0, LETTERS.len() - 1)])).collect()
 }
 
-/// Sends to whoever takes it, and adds it to `sent` as often as it was stored. After a standstill of the machine a group has no leader for a
-/// moment, and the one it had may have stored what it refused.
+/// Sends the message to the first broker that accepts it, and adds it to `sent` once per stored copy. If the machine
+/// stalls, a group briefly has no leader, and the old leader may have stored a message for which it returned an error.
 async fn send(
     peer: &Peer,
     brokers: &[String],
@@ -108,7 +110,7 @@ async fn send(
     }
 }
 
-/// The records of queue 0, as they lie in the log.
+/// Pulls all records of queue 0, in their commit log encoding.
 async fn pull_records(peer: &Peer, broker: &str, topic: &str) -> Outcome<Vec<Bytes>> {
     let mut all = Vec::new();
     loop {
@@ -124,7 +126,7 @@ async fn pull_records(peer: &Peer, broker: &str, topic: &str) -> Outcome<Vec<Byt
     }
 }
 
-/// Waits until one of the brokers has all messages, and they are those that were sent.
+/// Waits until one of the brokers has all messages, asserts that they match `sent`, and returns the records.
 async fn wait_for_messages(peer: &Peer, brokers: &[String], topic: &str, sent: &[TestMessage]) -> Vec<Bytes> {
     let found = std::cell::RefCell::new(Vec::new());
     until("all messages are there", || async {
@@ -167,7 +169,7 @@ async fn message_contents_survive_replication_and_kill() -> Outcome<()> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         let (process, _banner) =
             Process::begin(command.args(["--log", "error", "-c"]).arg(&file).current_dir(dir.path()))?;
-        // The table waits only a few seconds for an election.
+        // The startup banner does not imply readiness, because it waits only a few seconds for an election.
         until("all brokers are ready", || async { matches!(get(http, "/readyz").await, Ok((200, _))) }).await;
         Outcome::Ok(process)
     };
@@ -177,7 +179,7 @@ async fn message_contents_survive_replication_and_kill() -> Outcome<()> {
     let mut written = Vec::new();
     for brokers in [&addresses[..1], &addresses[2..]] {
         let topic = random_topic_name(&mut rng);
-        until("somebody takes the topic", || async {
+        until("a broker creates the topic", || async {
             for broker in brokers {
                 if create_topic(&peer, broker, &topic, 1).await.is_ok() {
                     return true;

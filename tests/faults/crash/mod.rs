@@ -1,12 +1,13 @@
-//! kill -9 of the real program under load: what it acknowledged is there afterwards, at its place, byte for byte.
+//! Crash tests that kill the mqcontainer binary with SIGKILL under load. After a restart, every acknowledged message
+//! must be at its queue offset, byte for byte.
 //!
 //! ```text
-//! start -> producers write down every acknowledgement -> after a number of them drawn from the seed: kill -9
-//!   -> start -> check everything ever acknowledged -> ... -> at the end once more
+//! start -> producers record every acknowledgement -> kill -9 after a random number of acknowledgements
+//!   -> start -> check every message acknowledged so far -> ... -> final check
 //! ```
 //!
-//! The moment of a kill is a number of acknowledgements, not a time: it means the same on a slow and on a fast machine.
-//! `CRASH_SEED=n` repeats a run's draws; a failure prints the seed.
+//! A kill is triggered by a number of acknowledgements, not by elapsed time, so slow and fast machines behave alike. A
+//! failure prints the seed, and `CRASH_SEED=n` repeats the random choices of that run.
 
 mod contents;
 mod program;
@@ -20,7 +21,7 @@ use crate::load::{self, Load};
 use crate::rng::SeededRng;
 use crate::support::{Outcome, Peer};
 
-/// Kills of one run.
+/// Number of kills in one test run.
 const KILLS: usize = 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,7 +29,7 @@ async fn sync_flush_keeps_acknowledged_messages() -> Outcome<()> {
     kill_under_load("SYNC_FLUSH", KILLS).await
 }
 
-/// The page cache outlives the process.
+/// No fsync is needed here, because the page cache survives the death of a process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn async_flush_survives_process_kill() -> Outcome<()> {
     kill_under_load("ASYNC_FLUSH", KILLS).await
@@ -49,14 +50,13 @@ async fn kill_under_load(flush: &str, kills: usize) -> Outcome<()> {
     }
     program.start()?;
     let final_count = journal.check(&program.brokers).await?;
-    assert!(final_count > acknowledged, "the last round acknowledged something");
-    assert!(final_count >= kills, "every round acknowledged something");
-    assert_eq!(journal.unconfirmed(), 0, "a master without slaves waits for none");
+    assert!(final_count > acknowledged, "the last round must acknowledge a message");
+    assert!(final_count >= kills, "every round must acknowledge a message");
+    assert_eq!(journal.unconfirmed(), 0, "a master without slaves must never return FLUSH_SLAVE_TIMEOUT");
     program.stop()
 }
 
-/// A topic that an administrator was told exists, and a delayed message that a producer was told is stored, outlive a kill
-/// that follows at once.
+/// An acknowledged topic creation and an acknowledged delayed message survive a kill that follows immediately.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_and_delayed_messages_survive_kill() -> Outcome<()> {
     let mut program = Program::new("SYNC_FLUSH")?;

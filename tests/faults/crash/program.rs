@@ -1,4 +1,4 @@
-//! The program with one store that outlives its kills.
+//! An mqcontainer process that can be killed and restarted with the same stores.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -12,12 +12,12 @@ pub struct Program {
     dir: TempDir,
     config_file: PathBuf,
     running: Option<Child>,
-    /// Addresses of its brokers.
+    /// Addresses of the brokers.
     pub brokers: Vec<String>,
 }
 
 impl Program {
-    /// Two brokers with small segments, so that files roll and recovery has several to read.
+    /// Configures two brokers with small commit log files, so that files roll over and recovery has to read several.
     pub fn new(flush: &str) -> Outcome<Program> {
         let dir = tempfile::tempdir()?;
         let config_file = dir.path().join("container.toml");
@@ -31,13 +31,13 @@ impl Program {
         };
         let tables: String = ports.iter().enumerate().map(table).collect();
         let text = configuration(dir.path(), free_port(), free_port(), &tables);
-        // The common configuration names a size under [defaults] too; a broker's own wins.
+        // The shared configuration also sets a file size under `[defaults]`, but the broker's own setting overrides it.
         std::fs::write(&config_file, text)?;
         let brokers = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         Ok(Program { dir, config_file, running: None, brokers })
     }
 
-    /// Starts it and waits until its brokers serve.
+    /// Starts the process and waits until its brokers are serving.
     pub fn start(&mut self) -> Outcome<()> {
         let mut child = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
             .args(["--log", "error", "-c"])
@@ -54,10 +54,10 @@ impl Program {
                 return Ok(());
             }
         }
-        Err(format!("the program ended before its brokers served:\n{banner}").into())
+        Err(format!("the process exited before its brokers were serving:\n{banner}").into())
     }
 
-    /// SIGKILL: nothing is flushed, nothing is said.
+    /// Kills the process with SIGKILL, so that it cannot flush or log anything.
     pub fn kill(&mut self) -> Outcome<()> {
         let mut child = self.running.take().ok_or("not running")?;
         child.kill()?;
@@ -65,18 +65,18 @@ impl Program {
         Ok(())
     }
 
-    /// SIGTERM, and a clean end.
+    /// Sends SIGTERM and requires a successful exit.
     pub fn stop(mut self) -> Outcome<()> {
         let mut child = self.running.take().ok_or("not running")?;
         let id = rustix::process::Pid::from_child(&child);
         rustix::process::kill_process(id, rustix::process::Signal::TERM)?;
-        assert!(child.wait()?.success(), "a clean stop exits with 0");
+        assert!(child.wait()?.success(), "a graceful shutdown must exit with code 0");
         Ok(())
     }
 }
 
 impl Drop for Program {
-    /// A test that fails leaves no process behind.
+    /// Kills the process, so that a failing test does not leave it running.
     fn drop(&mut self) {
         if let Some(mut child) = self.running.take() {
             let _ = child.kill();

@@ -1,4 +1,5 @@
-//! Peers that are no clients, and clients that do not behave: what they send, leave half done, or never read.
+//! Misbehaving connections: peers that send malformed data, leave frames incomplete, stay idle, or never read
+//! responses.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -16,16 +17,17 @@ use tokio::net::TcpStream;
 use crate::hostile::program::Program;
 use crate::support::{DEADLINE, Outcome, Peer, skip};
 
-/// Frames that are begun and not finished.
+/// Number of connections that start a frame and never finish it.
 const PARTIAL_FRAMES: usize = 200;
 
-/// Connections on which nothing is ever said.
+/// Number of connections that never send anything.
 const IDLE_CONNECTIONS: usize = 3_000;
 
-/// File descriptors this test needs besides.
+/// Number of file descriptors that the test needs in addition to the idle connections.
 const OTHER_FILES: u64 = 500;
 
-/// Clients that read no answer, and what each of them asks for: far more bytes than the program may hold.
+/// Number of clients that never read responses. Each sends up to `PULLS` pulls, whose responses far exceed the server's
+/// memory limit.
 const NON_READING_CLIENTS: usize = 8;
 const PULLS: usize = 3_000;
 
@@ -33,7 +35,7 @@ fn with_length(length: u32, rest: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes(), rest].concat()
 }
 
-/// A frame whose header word and header are given.
+/// Builds a frame from a header word (serialization type and header length) and the header bytes.
 fn with_header(word: u32, header: &[u8]) -> Vec<u8> {
     with_length(4 + header.len() as u32, &[&word.to_be_bytes(), header].concat())
 }
@@ -42,14 +44,14 @@ fn json_header(header: &str) -> Vec<u8> {
     with_header(header.len() as u32, header.as_bytes())
 }
 
-/// Bytes without meaning, the same in every run.
+/// Returns pseudo-random bytes that are the same in every run.
 fn noise(seed: u32, length: usize) -> Vec<u8> {
     let mut state = seed;
     let step = |_| {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         (state >> 24) as u8
     };
-    // The first byte makes a length that no frame has, so that the rest is not waited for.
+    // The first byte makes the frame length invalid, so the server does not wait for more data.
     [0x7f].into_iter().chain((0..length).map(step)).collect()
 }
 
@@ -68,37 +70,38 @@ fn malformed_inputs() -> Vec<(&'static str, Vec<u8>)> {
         ("2 GiB", with_length(i32::MAX as u32, &[0; 64])),
         ("a header longer than its frame", with_length(8, &[0, 0, 1, 0, 0, 0, 0, 0])),
         ("an unknown header codec", with_header(0x0700_0004, b"abcd")),
-        ("JSON cut short", json_header("{\"code\":10,\"opaque\":")),
-        ("JSON that is no object", json_header("[10]")),
+        ("truncated JSON", json_header("{\"code\":10,\"opaque\":")),
+        ("JSON that is not an object", json_header("[10]")),
         ("JSON, 100,000 deep", json_header(&"[".repeat(100_000))),
         ("fields, 100,000 deep", json_header(&format!("{{\"code\":10,\"extFields\":{}", "{\"a\":".repeat(100_000)))),
         ("a code of 64 bits", json_header("{\"code\":4294967306}")),
         ("2,000 fields", json_header(&format!("{{\"code\":10,\"extFields\":{{{fields}\"z\":\"\"}}}}"))),
-        ("a header that is no UTF-8", with_header(4, b"\xff\xfe\xfd\xfc")),
+        ("a header that is not UTF-8", with_header(4, b"\xff\xfe\xfd\xfc")),
         ("a short binary header", with_header(0x0100_0003, b"abc")),
         ("binary lengths of 2 GiB", with_header(0x0100_0015, &[0x7f; 21])),
         ("binary lengths below 0", with_header(0x0100_0015, &[0xff; 21])),
     ]
 }
 
-/// Every kind of nonsense on every port; each closes its connection. Returns how many were closed.
+/// Sends each malformed input to each port and asserts that the server closes the connection. Returns the number of
+/// connections closed.
 pub async fn check_malformed_input_closes(program: &Program) -> Outcome<usize> {
     let fast_address = Program::fast_address(&program.default_broker)?;
     let mut count = 0;
     for port in [&program.default_broker, &fast_address, &program.admin, &program.namesrv] {
         for (name, bytes) in malformed_inputs() {
             let mut stream = TcpStream::connect(port).await?;
-            // It may close before all is written.
+            // The server may close the connection before everything is written.
             let _ = stream.write_all(&bytes).await;
             let closed = tokio::time::timeout(DEADLINE, is_closed(&mut stream)).await;
-            assert!(closed.is_ok_and(|closed| closed), "{name} was answered, or kept its connection");
+            assert!(closed.is_ok_and(|closed| closed), "{name}: the server responded or kept the connection open");
             count += 1;
         }
     }
     Ok(count)
 }
 
-/// Waits for the end of a connection; `false` when bytes come instead.
+/// Waits for the server to close the connection. Returns `false` if data arrives instead.
 async fn is_closed(stream: &mut TcpStream) -> bool {
     match stream.read(&mut [0; 64]).await {
         Ok(read) => read == 0,
@@ -117,15 +120,15 @@ fn send_frame(body: usize) -> Bytes {
     frame::encode_to_bytes(&command)
 }
 
-/// Frames of 2 MiB of which every other connection sends all but one byte, together more than may be held, and the others
-/// only the beginning.
+/// Opens connections that each send part of a 2 MiB frame. Half of them omit only the last byte, which in total exceeds
+/// the server's limit for partial frames. The others send only the first 100 bytes.
 pub async fn partial_frames(program: &Program) -> Outcome<Vec<TcpStream>> {
     let bytes = send_frame(2 << 20);
     let mut streams = Vec::new();
     for number in 0..PARTIAL_FRAMES {
         let mut stream = TcpStream::connect(&program.default_broker).await?;
         let end = if number % 2 == 0 { bytes.len() - 1 } else { 100 };
-        // What does not fit waits in this process: the program reads no more of it than its limit allows.
+        // The write may block, because the server stops reading when it reaches its memory limit.
         let written = tokio::time::timeout(Duration::from_millis(20), stream.write_all(&bytes[..end])).await;
         if let Ok(written) = written {
             written?;
@@ -135,7 +138,7 @@ pub async fn partial_frames(program: &Program) -> Outcome<Vec<TcpStream>> {
     Ok(streams)
 }
 
-/// A frame that arrives byte by byte, so that its connection is never quiet; ends when it is closed.
+/// Sends a frame one byte at a time, so that the connection is never idle, until the server closes the connection.
 pub async fn drip_frame(program: &Program) -> Outcome<()> {
     let mut stream = TcpStream::connect(&program.default_broker).await?;
     let bytes = send_frame(1 << 20);
@@ -147,11 +150,14 @@ pub async fn drip_frame(program: &Program) -> Outcome<()> {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, dripping).await.is_ok(), "a frame may drip for ever");
+    assert!(
+        tokio::time::timeout(DEADLINE, dripping).await.is_ok(),
+        "the server never closed a connection that sends a frame byte by byte"
+    );
     Ok(())
 }
 
-/// Opens connections and says nothing; `None`, and a line on stderr, when the machine forbids so many files.
+/// Opens connections that send nothing. If the file descriptor limit is too low, reports a skip and returns `None`.
 pub async fn idle_connections(program: &Program) -> Outcome<Option<Vec<TcpStream>>> {
     let needed = IDLE_CONNECTIONS as u64 + OTHER_FILES;
     let mut limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
@@ -177,35 +183,35 @@ pub async fn idle_connections(program: &Program) -> Outcome<Option<Vec<TcpStream
     Ok(Some(streams))
 }
 
-/// Waits until every one of these connections was closed by the program.
+/// Waits until the server has closed all of these connections.
 pub async fn wait_until_all_closed(description: &str, streams: Vec<TcpStream>) {
     let closing = async {
         for mut stream in streams {
-            assert!(is_closed(&mut stream).await, "{description}: an answer to nothing");
+            assert!(is_closed(&mut stream).await, "{description}: received a response without a complete request");
         }
     };
     assert!(tokio::time::timeout(DEADLINE, closing).await.is_ok(), "{description}: still open");
 }
 
-/// Messages that make every pull an answer of 256 KiB.
+/// Sends messages so large that every pull response is about 256 KiB.
 pub async fn send_large_messages(program: &Program) -> Outcome<()> {
     let peer = Peer::new();
     let body = "b".repeat(60_000);
     for _ in 0..16 {
         peer.send(&program.default_broker, "Big", &body).await?;
     }
-    // They can be read a moment after they were sent.
+    // Wait for the messages, because they become readable shortly after the send returns.
     assert!(!peer.pull_all(&program.default_broker, "Big", 16).await?.is_empty());
     Ok(())
 }
 
-/// Connections that ask for gigabytes and read none of them.
+/// Opens connections that pull gigabytes of messages and never read the responses.
 pub async fn non_reading_connections(program: &Program) -> Outcome<Vec<TcpStream>> {
     let mut streams = Vec::new();
     for _ in 0..NON_READING_CLIENTS {
         let mut stream = TcpStream::connect(&program.default_broker).await?;
         for opaque in 0..PULLS {
-            // The program stops reading, or closes, long before the last one.
+            // The server stops reading or closes the connection long before the last pull.
             let pull = big_pull(opaque);
             let write = tokio::time::timeout(Duration::from_millis(200), stream.write_all(&pull));
             if !matches!(write.await, Ok(Ok(()))) {

@@ -1,4 +1,4 @@
-//! Connections that take all file descriptors take none from the stores.
+//! File descriptor exhaustion: a flood of connections must not use up the descriptors that the stores need.
 
 use tokio::net::TcpStream;
 
@@ -6,14 +6,14 @@ use crate::hostile::setup::SmallContainer;
 use crate::support::process::Process;
 use crate::support::{Outcome, Peer, get, until};
 
-/// Files the program may open.
+/// The server's limit on open files.
 const FD_LIMIT: usize = 300;
-/// Topics that need files of their own, in each broker.
+/// Number of topics created on each broker. Each topic needs its own consume queue file.
 const TOPICS: usize = 100;
 
 #[tokio::test]
 async fn connections_cannot_exhaust_descriptors_of_stores() -> Outcome<()> {
-    // So that files are opened all the time.
+    // The stores open new (small) consume queue files throughout the test.
     let setup = SmallContainer::new("", "mappedFileSizeConsumeQueue = 20000\n")?;
     let log = std::fs::File::create(setup.file("log"))?;
     let process = Process::start(setup.command(&format!("ulimit -n {FD_LIMIT}; "), "info").stderr(log))?;
@@ -38,6 +38,6 @@ async fn connections_cannot_exhaust_descriptors_of_stores() -> Outcome<()> {
     let (_, brokers) = get(setup.http, "/brokers").await?;
     assert_eq!(brokers.matches("\"restarts\": 0").count(), 2, "{brokers}");
     let warnings = setup.read("log")?.matches("connections are refused").count();
-    assert_eq!(warnings, 1, "one line says it");
+    assert_eq!(warnings, 1, "the warning must be logged exactly once");
     process.stop()
 }

@@ -1,4 +1,5 @@
-//! Log and data on one disk that fills: consumers read on throughout, and producers are served again when there is room.
+//! Full-disk test in which the log file and the stores share one disk. Consumers must be able to read throughout, and
+//! sends must succeed again once space is freed.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -13,13 +14,13 @@ use crate::support::{NO_FAST_FAILURE, Outcome, Peer, get, until};
 use crate::{disk, namespaces};
 
 const TOPIC: &str = "T";
-/// Messages that consumers read again and again: as many as one answer holds.
+/// Number of messages that the consumer reads repeatedly, which is as many as fit into one pull response.
 const READ_MESSAGES: usize = 32;
-/// Messages of [`BODY_BYTES`] that are sent between two floods of the log, so that both have their part in filling the disk.
+/// Number of messages of [`BODY_BYTES`] sent between two log floods, so that both messages and log lines fill the disk.
 const SENDS_PER_ROUND: usize = 40;
 const BODY_BYTES: usize = 64 << 10;
 
-/// All that is there stays: what consumers read is the oldest.
+/// Disables forced cleanup, which would delete the oldest messages that the consumer keeps reading.
 const DEFAULTS: &str = "cleanFileForciblyEnable = false\ncleanResourceInterval = 500\n";
 
 #[test]
@@ -60,19 +61,20 @@ async fn fill_disk_then_free_space() -> Outcome<()> {
         let (accepted, last_error) = fill_disk(&setup, &peer).await?;
         assert!(last_error.contains("disk"), "{last_error}");
         let before = rounds.get();
-        until("consumers read on", || async { rounds.get() > before + 100 }).await;
+        until("the consumer keeps reading", || async { rounds.get() > before + 100 }).await;
         assert_eq!(get(setup.http, "/livez").await?.0, 200);
 
-        // In case a page has come free, and the log has said there what it lacked.
+        // Make the server drop log lines again, in case a page became free and the notice about dropped lines was
+        // written to the file that is about to be deleted.
         flood_log(&setup).await?;
         std::fs::remove_file(setup.file("logs/mq.log"))?;
-        until("messages are taken again", || async { peer.send(broker, TOPIC, "after").await.is_ok() }).await;
-        until("the log says what it lacks", || async {
+        until("sends are accepted again", || async { peer.send(broker, TOPIC, "after").await.is_ok() }).await;
+        until("the log reports the dropped lines", || async {
             setup.read("logs/mq.log").is_ok_and(|log| log.contains("lines are missing here"))
         })
         .await;
         let end = QueueOffset(i64::try_from(READ_MESSAGES + accepted)?);
-        until("it follows what was accepted", || async {
+        until("the new message follows the accepted messages", || async {
             peer.pull(broker, TOPIC, end).await.is_ok_and(|read| read == ["after"])
         })
         .await;
@@ -80,12 +82,12 @@ async fn fill_disk_then_free_space() -> Outcome<()> {
     };
     tokio::select! {
         never = keep_reading(broker, &oldest, &rounds) => match never? {},
-        told = scenario => told?,
+        result = scenario => result?,
     }
     process.stop()
 }
 
-/// Its configuration, its log and its stores are there, and nothing else.
+/// Creates a container whose configuration, log file and stores are alone on a 100 MiB tmpfs.
 fn setup_on_tmpfs() -> Outcome<SmallContainer> {
     let setup = SmallContainer::new("file = \"FOLDER/logs/mq.log\"\n", &[DEFAULTS, NO_FAST_FAILURE].concat())?;
     let text = setup.read("container.toml")?.replace("FOLDER", &setup.file("").display().to_string());
@@ -94,7 +96,8 @@ fn setup_on_tmpfs() -> Outcome<SmallContainer> {
     Ok(setup)
 }
 
-/// Sends messages and makes the program log until neither has room; returns how many messages were accepted, and the last refusal.
+/// Sends messages and floods the log until the disk is full. Returns the number of accepted messages and the last
+/// error.
 async fn fill_disk(setup: &SmallContainer, peer: &Peer) -> Outcome<(usize, String)> {
     let (body, mut accepted) = ("x".repeat(BODY_BYTES), 0);
     loop {
@@ -114,13 +117,15 @@ async fn fill_disk(setup: &SmallContainer, peer: &Peer) -> Outcome<(usize, Strin
     }
 }
 
-/// Reads the oldest messages again and again; ends when they are not given.
+/// Reads the oldest messages in a loop. Returns only if a pull fails or returns other messages.
 async fn keep_reading(broker: &str, oldest: &[String], rounds: &Cell<usize>) -> Outcome<Infallible> {
     let peer = Peer::new();
     loop {
         let read = peer.pull(broker, TOPIC, QueueOffset(0)).await?;
         if !read.is_empty() && read != oldest {
-            return Err(format!("consumers got {} messages", read.len()).into());
+            return Err(
+                format!("the consumer received {} messages that differ from the oldest ones", read.len()).into()
+            );
         }
         rounds.set(rounds.get() + usize::from(!read.is_empty()));
     }

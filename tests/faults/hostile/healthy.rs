@@ -1,4 +1,4 @@
-//! The client that does nothing wrong, on connections of its own.
+//! A well-behaved client that uses its own connections and must not be affected by the misbehaving ones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 use crate::support::{Outcome, Peer, until};
 
-/// Sends and pulls until it is stopped.
+/// A client that alternates between sending and pulling until it is stopped.
 pub struct HealthyClient {
     stop: Arc<AtomicBool>,
     rounds: Arc<AtomicUsize>,
@@ -24,7 +24,7 @@ impl HealthyClient {
             while !stopped.load(Ordering::SeqCst) {
                 let round = round_counter.load(Ordering::SeqCst);
                 let result = one_round(&peer, &broker, round).await.map_err(|error| format!("round {round}: {error}"));
-                result.inspect_err(|error| eprintln!("the healthy client, {error}"))?;
+                result.inspect_err(|error| eprintln!("the healthy client failed in {error}"))?;
                 round_counter.store(round + 1, Ordering::SeqCst);
             }
             Ok(())
@@ -32,15 +32,15 @@ impl HealthyClient {
         HealthyClient { stop, rounds, task }
     }
 
-    /// Waits for rounds that began after now.
+    /// Waits until the client completes a round that started after this call.
     pub async fn wait_for_progress(&self) {
         let wanted = self.rounds.load(Ordering::SeqCst) + 2;
         let has_progressed = || async { self.rounds.load(Ordering::SeqCst) >= wanted || self.task.is_finished() };
-        until("the healthy client goes on", has_progressed).await;
-        assert!(!self.task.is_finished(), "the healthy client was disturbed, see above");
+        until("the healthy client makes progress", has_progressed).await;
+        assert!(!self.task.is_finished(), "the healthy client failed; see its error above");
     }
 
-    /// How many rounds it made, all of them without an error.
+    /// Stops the client and returns the number of completed rounds, or the error if a round failed.
     pub async fn stop(self) -> Outcome<usize> {
         self.stop.store(true, Ordering::SeqCst);
         self.task.await??;
@@ -48,22 +48,22 @@ impl HealthyClient {
     }
 }
 
-/// One message there, and the same message back; only its own are in the queue.
+/// Sends one message and pulls it back. No other client writes to this queue.
 async fn one_round(peer: &Peer, broker: &str, round: usize) -> Result<(), String> {
     let body = format!("round {round}");
     let to_text = |error: Box<dyn std::error::Error>| error.to_string();
     let offset = peer.send(broker, "Healthy", &body).await.map_err(to_text)?;
     let expected = i64::try_from(round).map_err(|error| error.to_string())?;
     if offset != QueueOffset(expected) {
-        return Err(format!("it is at {offset:?}"));
+        return Err(format!("the message was stored at the unexpected offset {offset:?}"));
     }
     loop {
         let pulled = peer.pull(broker, "Healthy", offset).await.map_err(to_text)?;
         match pulled.as_slice() {
-            // It can be read a moment after it was sent.
+            // A message becomes readable shortly after the send returns.
             [] => tokio::task::yield_now().await,
             [only] if *only == body => return Ok(()),
-            other => return Err(format!("{other:?} came instead of {body:?}")),
+            other => return Err(format!("pulled {other:?} instead of {body:?}")),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Whoever reads the log may go away, stand still, or have no room: the program goes on, and ends when it is told to.
+//! Tests of log output. The server must keep serving and still shut down if stderr is closed or its reader stalls, and
+//! it must rotate a full log file.
 
 use std::io::{BufRead, BufReader, PipeReader};
 
@@ -13,7 +14,7 @@ use crate::hostile::setup::SmallContainer;
 use crate::support::process::Process;
 use crate::support::{Outcome, Peer, get};
 
-/// More than a pipe and the queue of the log hold.
+/// More log lines than a pipe buffer and the logger's queue can hold together.
 const LINES: usize = 20_000;
 
 fn start(setup: &SmallContainer) -> Outcome<(Process, PipeReader)> {
@@ -21,11 +22,11 @@ fn start(setup: &SmallContainer) -> Outcome<(Process, PipeReader)> {
     Ok((Process::start(setup.command("", "debug").stderr(writer))?, reader))
 }
 
-/// Makes the program log many lines: each answer that it has not asked for is one.
+/// Makes the server log many lines by sending unsolicited responses, each of which it logs.
 pub async fn flood_log(setup: &SmallContainer) -> Outcome<()> {
     let response = Command { code: response::SUCCESS, flag: FLAG_RESPONSE, ..Command::default() };
     let mut frames = frame::encode_to_bytes(&response).repeat(LINES);
-    // A request that nobody knows, answered when all before it were read.
+    // Finish with an unknown request. Its response shows that the server has read all preceding frames.
     frames.extend_from_slice(&frame::encode_to_bytes(&Command { code: 9999, ..Command::default() }));
     let mut stream = TcpStream::connect(&setup.brokers[0]).await?;
     stream.write_all(&frames).await?;
@@ -55,10 +56,10 @@ async fn stalled_stderr_reader_does_not_block_the_process() -> Outcome<()> {
     let (process, reader) = start(&setup)?;
     flood_log(&setup).await?;
     assert_serving(&setup).await?;
-    // It reads on, and hears that it has missed something.
+    // Once the reader resumes, the log must report that lines were dropped.
     let mut lines = BufReader::new(reader).lines();
     let missing = lines.find(|line| line.as_ref().is_ok_and(|line| line.contains("lines are missing here")));
-    assert!(missing.is_some(), "the log has ended");
+    assert!(missing.is_some(), "the log ended without reporting dropped lines");
     flood_log(&setup).await?;
     process.stop()
 }

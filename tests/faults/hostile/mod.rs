@@ -1,9 +1,10 @@
-//! Everything a network can do to the program, while a healthy client works beside it and notices nothing.
+//! Tests with misbehaving peers and a failing environment. The main test runs a healthy client alongside the
+//! misbehaving peers, and that client must not be affected.
 //!
 //! ```text
-//! healthy client  ── send, pull, send, pull ... only success ──────────────────────────────>
-//! hostile peers   ── wrong requests │ nonsense │ dripping │ half frames │ unread │ idle ───>
-//! the program     ── right code and remark, or closed and logged; memory under its limits; /readyz 200
+//! healthy client  ── send, pull, send, pull ... every request succeeds ────────────────────────────────────>
+//! hostile peers   ── invalid requests │ malformed input │ slow frame │ idle │ partial frames │ not reading ─>
+//! the server      ── correct code and remark, or closes and logs; memory within its limits; /readyz 200
 //! ```
 
 mod connections;
@@ -34,13 +35,13 @@ async fn hostile_peers_do_not_affect_healthy_clients() -> Outcome<()> {
     healthy.wait_for_progress().await;
 
     let request_count = requests::check(&program).await?;
-    memory.assert_within("wrong requests", INBOUND_BYTES)?;
+    memory.assert_within("invalid requests", INBOUND_BYTES)?;
 
     let closed = connections::check_malformed_input_closes(&program).await?;
     wait_for_log_line(&program, "the bytes are not RocketMQ remoting").await;
     wait_for_log_line(&program, "a client with TLS switched on").await;
     healthy.wait_for_progress().await;
-    memory.assert_within("nonsense", 0)?;
+    memory.assert_within("malformed input", 0)?;
 
     connections::drip_frame(&program).await?;
     wait_for_log_line(&program, "reason=\"slow_frame\"").await;
@@ -54,13 +55,13 @@ async fn hostile_peers_do_not_affect_healthy_clients() -> Outcome<()> {
 
     let partial = connections::partial_frames(&program).await?;
     healthy.wait_for_progress().await;
-    memory.assert_within("half frames", limits.partial_bytes + partial.len() * READ_BYTES)?;
-    connections::wait_until_all_closed("half frames", partial).await;
+    memory.assert_within("partial frames", limits.partial_bytes + partial.len() * READ_BYTES)?;
+    connections::wait_until_all_closed("partial frames", partial).await;
 
     connections::send_large_messages(&program).await?;
     let unread = connections::non_reading_connections(&program).await?;
     healthy.wait_for_progress().await;
-    memory.assert_within("answers that nobody reads", limits.outbound_bytes)?;
+    memory.assert_within("unread responses", limits.outbound_bytes)?;
     wait_for_log_line(&program, "reason=\"slow_peer\"").await;
     drop(unread);
 
@@ -69,14 +70,15 @@ async fn hostile_peers_do_not_affect_healthy_clients() -> Outcome<()> {
     assert_eq!(status, 200, "{ready}");
     let log = program.log()?;
     assert!(!log.contains("panicked"), "{log}");
-    assert!(log.lines().count() < 2_000, "a peer can fill the log: {} lines", log.lines().count());
+    assert!(log.lines().count() < 2_000, "peers were able to flood the log: {} lines", log.lines().count());
     eprintln!(
-        "{request_count} requests answered, {closed} connections of nonsense closed, {rounds} rounds of the healthy client"
+        "{request_count} requests checked, {closed} connections closed for malformed input, {rounds} rounds of the \
+         healthy client"
     );
     program.stop()
 }
 
-/// Waits for a line of the program's log.
+/// Waits until the server's log contains `text`.
 async fn wait_for_log_line(program: &Program, text: &str) {
     until(&format!("{text:?} in the log"), || async { program.log().is_ok_and(|log| log.contains(text)) }).await;
 }

@@ -1,4 +1,4 @@
-//! The real program with small limits, its log in a file.
+//! An mqcontainer process with small limits that logs to a file.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -11,34 +11,34 @@ use tempfile::TempDir;
 
 use crate::support::{NO_FAST_FAILURE, Outcome, broker_table, configuration, free_port};
 
-/// Everything a peer can be idle or slow for; the program sweeps every eighth of it.
+/// Time after which the server closes an idle or slow connection. The server checks eight times per timeout.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bytes of requests that are not answered yet, the least the configuration allows.
+/// Limit on the bytes of requests in progress. This is the smallest value that the configuration allows.
 pub const INBOUND_BYTES: usize = 16 << 20;
 
-/// Connections the program admits.
+/// The server's connection limit.
 pub const CONNECTIONS: usize = 3_500;
 
-/// The size of a message, small so that breaking it is cheap.
+/// Maximum message size. It is small so that exceeding it is cheap.
 pub const MESSAGE_MAX: usize = 1 << 20;
 
 pub struct Program {
     dir: TempDir,
     process: Child,
     http: SocketAddr,
-    /// A broker that does everything.
+    /// Address of a broker with default permissions.
     pub default_broker: String,
-    /// A broker that takes no messages and makes no groups.
+    /// Address of a broker without write permission that does not create subscription groups automatically.
     pub read_only_broker: String,
-    /// A broker that gives no messages out.
+    /// Address of a broker without read permission.
     pub write_only_broker: String,
     pub admin: String,
     pub namesrv: String,
 }
 
 impl Program {
-    /// Starts it and waits until its brokers serve.
+    /// Starts the process and waits until its brokers are serving.
     pub fn start() -> Outcome<Program> {
         let dir = tempfile::tempdir()?;
         let [default_broker, read_only_broker, write_only_broker, admin, namesrv, http] =
@@ -84,18 +84,18 @@ impl Program {
         Ok(program)
     }
 
-    /// The fast port that belongs to a port.
+    /// Returns the address of the fast (VIP channel) port, which is the given port minus 2.
     pub fn fast_address(address: &str) -> Outcome<String> {
         let (host, port) = address.rsplit_once(':').ok_or("no port")?;
         Ok(format!("{host}:{}", port.parse::<u16>()? - 2))
     }
 
-    /// GET of one page: status and body.
+    /// Sends an HTTP GET request and returns the status and body.
     pub async fn http_get(&self, path: &str) -> Outcome<(u16, String)> {
         crate::support::get(self.http, path).await
     }
 
-    /// What it has logged so far.
+    /// Returns the server's log output so far.
     pub fn log(&self) -> Outcome<String> {
         Ok(std::fs::read_to_string(self.dir.path().join("log"))?)
     }
@@ -104,14 +104,14 @@ impl Program {
         self.dir.path().join(name)
     }
 
-    /// The most memory it ever had, in bytes.
+    /// Returns the peak resident memory of the process, in bytes.
     pub fn memory_peak(&self) -> Outcome<usize> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()))?;
         let line = status.lines().find(|line| line.starts_with("VmHWM:")).ok_or("no VmHWM")?;
         Ok(line.split_whitespace().nth(1).ok_or("no number")?.parse::<usize>()? << 10)
     }
 
-    /// SIGTERM, and a clean end.
+    /// Sends SIGTERM and requires a successful exit.
     pub fn stop(mut self) -> Outcome<()> {
         let id = rustix::process::Pid::from_child(&self.process);
         rustix::process::kill_process(id, rustix::process::Signal::TERM)?;
@@ -122,7 +122,7 @@ impl Program {
 }
 
 impl Drop for Program {
-    /// A test that fails leaves no process behind.
+    /// Kills the process, so that a failing test does not leave it running.
     fn drop(&mut self) {
         if !matches!(self.process.try_wait(), Ok(Some(_))) {
             let _ = self.process.kill();

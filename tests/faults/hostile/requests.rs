@@ -1,4 +1,4 @@
-//! Requests that are wrong: each gets Java's code and a remark that names what is wrong.
+//! Invalid requests. Each must get the same response code as from Java, and a remark that names the problem.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -6,13 +6,13 @@ use mqcontainer::protocol::command::Command;
 use crate::hostile::program::{MESSAGE_MAX, Program};
 use crate::support::{Outcome, Peer};
 
-/// One request and its answer.
+/// A request and its expected response.
 #[derive(Clone)]
 struct Case {
     name: &'static str,
     command: Command,
     code: i32,
-    /// Part of the remark.
+    /// Expected substring of the remark.
     remark: &'static str,
 }
 
@@ -43,7 +43,7 @@ const TOPIC: Fields = &[
     ("topicFilterType", "SINGLE_TAG"),
 ];
 
-/// Sends rows to one port and compares the answers.
+/// Sends all cases to their ports and checks the responses. Returns the number of cases.
 pub async fn check(program: &Program) -> Outcome<usize> {
     let peer = Peer::new();
     let fast_addresses = [Program::fast_address(&program.default_broker)?, Program::fast_address(&program.admin)?];
@@ -54,14 +54,14 @@ pub async fn check(program: &Program) -> Outcome<usize> {
             &program.default_broker,
             [sends(), unsupported_messages(), batches(), pulls(), bodies(), topics(), settings()].concat(),
         ),
-        ("a broker without rights", &program.read_only_broker, read_only_broker()),
+        ("a read-only broker", &program.read_only_broker, read_only_broker()),
         (
-            "a broker that is not read",
+            "a write-only broker",
             &program.write_only_broker,
-            vec![pull("pull from it", &[], 16, "brokerPermission")],
+            vec![pull("pull without read permission", &[], 16, "brokerPermission")],
         ),
         (
-            "its fast port",
+            "the broker's fast port",
             &fast_addresses[0],
             vec![case("unknown code", 9999, &[], b"", 3, " request type 9999 not supported")],
         ),
@@ -97,7 +97,7 @@ fn case(name: &'static str, code: i32, fields: Fields, body: &[u8], response_cod
     Case { name, command, code: response_code, remark }
 }
 
-/// A request whose header is right but for these fields.
+/// Builds a case from a valid header, with the fields in `overrides` replaced.
 fn case_with_overrides(
     name: &'static str,
     code: i32,
@@ -126,37 +126,44 @@ fn sends() -> Vec<Case> {
     let illegal_characters = "contains illegal characters";
     vec![
         case("no field", request::SEND_MESSAGE_V2, &[], b"x", 1, "the required field producerGroup is missing"),
-        case("long names, none", request::SEND_MESSAGE, &[], b"x", 1, "the required field producerGroup is missing"),
+        case(
+            "V1 header without fields",
+            request::SEND_MESSAGE,
+            &[],
+            b"x",
+            1,
+            "the required field producerGroup is missing",
+        ),
         case("no queue", request::SEND_MESSAGE_V2, &SEND[..4], b"x", 1, "the required field queueId is missing"),
-        send("a queue that is no number", &[("e", "seven")], 1, "queueId is \"seven\", expected a 32-bit queue id"),
+        send("a non-numeric queue id", &[("e", "seven")], 1, "queueId is \"seven\", expected a 32-bit queue id"),
         send("a queue of 64 bits", &[("e", "4294967296")], 1, "the field queueId"),
-        send("a time that is no number", &[("g", "1e3")], 1, "the field bornTimestamp"),
+        send("a non-numeric timestamp", &[("g", "1e3")], 1, "the field bornTimestamp"),
         send("a path", &[("b", "../..")], 29, illegal_characters),
         send("an absolute path", &[("b", "/etc/passwd")], 29, illegal_characters),
         send("a path with NUL", &[("b", "a\0b")], 29, illegal_characters),
         send("a blank topic", &[("b", "  ")], 29, "The specified topic is blank"),
         send("an empty topic", &[("b", "")], 29, "The specified topic is blank"),
         send("a long topic", &[("b", &long)], 29, "longer than topic max length: 127"),
-        send("a topic of other letters", &[("b", "тема")], 29, illegal_characters),
+        send("a non-ASCII topic", &[("b", "тема")], 29, illegal_characters),
         send("the schedule topic", &[("b", "SCHEDULE_TOPIC_XXXX")], 16, "is forbidden"),
         send("the half topic", &[("b", "RMQ_SYS_TRANS_HALF_TOPIC")], 16, "is forbidden"),
-        send("nothing to inherit from", &[("b", "New"), ("c", "None")], 17, "topic[New] not exist"),
+        send("an unknown default topic", &[("b", "New"), ("c", "None")], 17, "topic[New] not exist"),
         send("a topic to write to", &[], 0, ""),
         send("a queue out of range", &[("e", "4")], 29, "queueId[4] is illegal, topic[T] has 4 queues"),
-        send("the last queue there can be", &[("e", "2147483647")], 29, "queueId[2147483647] is illegal"),
-        topic("a topic for nobody to write", &[("topic", "ReadOnly"), ("perm", "4")], 0, ""),
-        send("and a message for it", &[("b", "ReadOnly")], 16, "its perm lacks the write bit"),
+        send("the largest queue id", &[("e", "2147483647")], 29, "queueId[2147483647] is illegal"),
+        topic("create a read-only topic", &[("topic", "ReadOnly"), ("perm", "4")], 0, ""),
+        send("send to a read-only topic", &[("b", "ReadOnly")], 16, "its perm lacks the write bit"),
     ]
 }
 
-/// Messages the broker does not serve, and those that are too big.
+/// Returns cases with unsupported or oversized messages.
 fn unsupported_messages() -> Vec<Case> {
     let properties = format!("KEY\u{1}{}\u{2}", "v".repeat(40_000));
     let big = vec![b'x'; MESSAGE_MAX + 1];
     let too_big = (13, "at most");
     vec![
         send("a delayed transaction", &[("i", "TRAN_MSG\u{1}true\u{2}DELAY\u{1}1\u{2}")], 13, "cannot be delayed"),
-        send("a delivery time", &[("i", "TIMER_DELIVER_MS\u{1}soon\u{2}")], 13, "no whole number"),
+        send("a non-numeric delivery time", &[("i", "TIMER_DELIVER_MS\u{1}soon\u{2}")], 13, "no whole number"),
         send("long properties", &[("i", &properties)], 13, "at most 32767"),
         case_with_overrides("a big body", request::SEND_MESSAGE_V2, SEND, &[], &big, too_big),
     ]
@@ -178,7 +185,7 @@ fn batches() -> Vec<Case> {
         batch("a batch of one", &message(26, 4, b"body\0\0"), (0, "")),
         batch("an empty batch", b"", (13, "the batch is empty")),
         batch("three bytes", b"abc", (13, "message 0 of the batch")),
-        batch("a batch cut short", &message(26, 4, b"bo"), (13, "total size 26 with 22 bytes left")),
+        batch("a truncated batch", &message(26, 4, b"bo"), (13, "total size 26 with 22 bytes left")),
         batch("a negative length", &message(-1, 4, b"body\0\0"), (13, "total size -1")),
         batch("a length of 2 GiB", &message(i32::MAX, 4, b"body\0\0"), (13, "total size 2147483647")),
         batch("a body of 2 GiB", &message(26, i32::MAX, b"body\0\0"), (13, "body length 2147483647")),
@@ -191,29 +198,29 @@ fn pulls() -> Vec<Case> {
     let group_unknown = "the consumer's group info not exist, group: silent";
     vec![
         case("no field", request::PULL_MESSAGE, &[], b"", 1, "the required field consumerGroup is missing"),
-        pull("an offset that is no number", &[("queueOffset", "0x10")], 1, "queueOffset is \"0x10\""),
-        pull("a topic that is not here", &[("topic", "Nowhere")], 17, "topic[Nowhere] not exist"),
+        pull("a non-numeric offset", &[("queueOffset", "0x10")], 1, "queueOffset is \"0x10\""),
+        pull("an unknown topic", &[("topic", "Nowhere")], 17, "topic[Nowhere] not exist"),
         pull("a path", &[("topic", "../../..")], 17, "not exist"),
         pull("a queue out of range", &[("queueId", "4")], 29, "queueId[4] is illegal, topic[T] has 4 queues"),
         pull("a negative queue", &[("queueId", "-1")], 29, "queueId[-1] is illegal"),
-        topic("a topic for nobody to read", &[("topic", "WriteOnly"), ("perm", "2")], 0, ""),
-        pull("and a pull of it", &[("topic", "WriteOnly")], 16, "its perm lacks the read bit"),
+        topic("create a write-only topic", &[("topic", "WriteOnly"), ("perm", "2")], 0, ""),
+        pull("pull from a write-only topic", &[("topic", "WriteOnly")], 16, "its perm lacks the read bit"),
         pull("no subscription", &[("consumerGroup", "silent"), ("sysFlag", "0")], 24, group_unknown),
         pull("SQL92", &[("expressionType", "SQL92")], 1, "does not support consumer to filter message by SQL92"),
-        pull("far too many", &[("maxMsgNums", "2147483647")], 0, ""),
-        pull("fewer than none", &[("maxMsgNums", "-2147483648")], 0, ""),
-        pull("before the queue", &[("queueOffset", "-9223372036854775808")], 21, "OFFSET_TOO_SMALL"),
-        pull("behind the queue", &[("queueOffset", "9223372036854775807")], 21, "OFFSET_OVERFLOW_BADLY"),
+        pull("a huge maxMsgNums", &[("maxMsgNums", "2147483647")], 0, ""),
+        pull("a negative maxMsgNums", &[("maxMsgNums", "-2147483648")], 0, ""),
+        pull("below the min offset", &[("queueOffset", "-9223372036854775808")], 21, "OFFSET_TOO_SMALL"),
+        pull("above the max offset", &[("queueOffset", "9223372036854775807")], 21, "OFFSET_OVERFLOW_BADLY"),
     ]
 }
 
-/// Bodies that are not what the code needs.
+/// Returns cases whose body is invalid for the request code.
 fn bodies() -> Vec<Case> {
     let mut cases = Vec::new();
     for code in [request::HEART_BEAT, request::LOCK_BATCH_MQ, request::UNLOCK_BATCH_MQ, request::CHECK_CLIENT_CONFIG] {
         cases.push(case("no body", code, &[], b"", 1, "cannot be read"));
-        cases.push(case("no JSON", code, &[], b"{\"clientID\":", 1, "cannot be read"));
-        cases.push(case("no UTF-8", code, &[], b"{\"\xff\xfe\":1}", 1, "cannot be read"));
+        cases.push(case("invalid JSON", code, &[], b"{\"clientID\":", 1, "cannot be read"));
+        cases.push(case("invalid UTF-8", code, &[], b"{\"\xff\xfe\":1}", 1, "cannot be read"));
         cases.push(case("deep JSON", code, &[], &[b'['; 200_000], 1, "cannot be read"));
     }
     let deep = "{\"x\":".repeat(100_000);
@@ -230,8 +237,8 @@ fn topics() -> Vec<Case> {
         topic("a system topic", &[("topic", "TBW102")], 29, "conflict with system topic"),
         topic("negative queues", &[("readQueueNums", "-1")], 29, "readQueueNums of topic T is -1"),
         topic("2 billion queues", &[("writeQueueNums", "2147483647")], 29, "expected 0 to 65536"),
-        topic("a permission that is none", &[("perm", "-5")], 29, "perm of topic T is -5"),
-        topic("a filter type that is none", &[("topicFilterType", "ALL")], 29, "topicFilterType is \"ALL\""),
+        topic("an invalid permission", &[("perm", "-5")], 29, "perm of topic T is -5"),
+        topic("an invalid filter type", &[("topicFilterType", "ALL")], 29, "topicFilterType is \"ALL\""),
         case("delete a system topic", request::DELETE_TOPIC_IN_BROKER, &[("topic", "TBW102")], b"", 29, "conflict"),
         case("delete a blank topic", request::DELETE_TOPIC_IN_BROKER, &[("topic", " ")], b"", 29, "is blank"),
     ]
@@ -240,18 +247,18 @@ fn topics() -> Vec<Case> {
 fn settings() -> Vec<Case> {
     let set = |name, body: &[u8], code, remark| case(name, request::UPDATE_BROKER_CONFIG, &[], body, code, remark);
     vec![
-        set("no UTF-8", b"\xff\xfe=1", 1, "cannot be read"),
-        set("a key that is none", b"maxMesageSize=1", 29, "maxMessageSize"),
-        set("a value that is none", b"brokerPermission=many", 29, "brokerPermission"),
-        set("a key of the black list", b"brokerConfigPath=/etc/passwd", 16, "Can not update config in black list."),
-        set("a key that is fixed", b"listenPort=11111", 29, "restart the broker"),
+        set("invalid UTF-8", b"\xff\xfe=1", 1, "cannot be read"),
+        set("an unknown key", b"maxMesageSize=1", 29, "maxMessageSize"),
+        set("an invalid value", b"brokerPermission=many", 29, "brokerPermission"),
+        set("a blacklisted key", b"brokerConfigPath=/etc/passwd", 16, "Can not update config in black list."),
+        set("a key that requires a restart", b"listenPort=11111", 29, "restart the broker"),
     ]
 }
 
 fn read_only_broker() -> Vec<Case> {
     vec![
-        topic("an order topic for the next row", &[("topic", "Ordered"), ("order", "true")], 0, ""),
-        send("send to it in order", &[("b", "Ordered")], 16, "its brokerPermission lacks the write bit"),
+        topic("create an ordered topic for the next case", &[("topic", "Ordered"), ("order", "true")], 0, ""),
+        send("send to the ordered topic", &[("b", "Ordered")], 16, "its brokerPermission lacks the write bit"),
         pull("an unknown group", &[("consumerGroup", "fresh")], 26, "subscription group [fresh] does not exist"),
         case(
             "an offset of an unknown group",
@@ -272,12 +279,12 @@ fn container(missing_path: &str) -> Vec<Case> {
         case("a message", request::SEND_MESSAGE_V2, SEND, b"body", 3, " request type 310 not supported"),
         case("add without a path", request::ADD_BROKER, &[], b"", 1, "addBroker config path is empty"),
         add("add a file that is not there", missing_path, "addBroker properties empty"),
-        add("add a folder", "/", "addBroker properties empty"),
-        case("remove a stranger", request::REMOVE_BROKER, unknown_broker, b"", 211, "Broker not exist"),
+        add("add a directory", "/", "addBroker properties empty"),
+        case("remove an unknown broker", request::REMOVE_BROKER, unknown_broker, b"", 211, "Broker not exist"),
         case("remove without a name", request::REMOVE_BROKER, &unknown_broker[1..], b"", 1, "brokerName is missing"),
-        set("no UTF-8", b"\xff\xfe=1", 1, "the body is not UTF-8"),
-        set("a key that is none", b"listenPrt=1", 1, "listenPort"),
-        set("a key of the black list", b"brokerConfigPaths=x", 16, "Can not update config in black list."),
+        set("invalid UTF-8", b"\xff\xfe=1", 1, "the body is not UTF-8"),
+        set("an unknown key", b"listenPrt=1", 1, "listenPort"),
+        set("a blacklisted key", b"brokerConfigPaths=x", 16, "Can not update config in black list."),
         set("its own port", b"listenPort=11111", 1, "cannot be changed"),
     ]
 }
@@ -304,11 +311,11 @@ fn name_server() -> Vec<Case> {
             17,
             "No topic route info",
         ),
-        register("no JSON", &[], b"{\"topicConfigSerializeWrapper\":", "cannot be read"),
+        register("invalid JSON", &[], b"{\"topicConfigSerializeWrapper\":", "cannot be read"),
         register("deep JSON", &[], &[b'['; 200_000], "cannot be read"),
-        register("another checksum", &[("bodyCrc32", "1")], b"{}", "crc32 not match"),
-        register("no zlib", &[("compressed", "true")], b"\xff\xff\xff\xff", "cannot be read"),
+        register("a wrong checksum", &[("bodyCrc32", "1")], b"{}", "crc32 not match"),
+        register("invalid zlib data", &[("compressed", "true")], b"\xff\xff\xff\xff", "cannot be read"),
         case("no namespace", request::PUT_KV_CONFIG, &[], b"", 1, "the required field namespace is missing"),
-        case("a black key", request::UPDATE_NAMESRV_CONFIG, &[], b"kvConfigPath=/x", 16, "black list"),
+        case("a blacklisted key", request::UPDATE_NAMESRV_CONFIG, &[], b"kvConfigPath=/x", 16, "black list"),
     ]
 }

@@ -1,4 +1,4 @@
-//! The program with one or two small brokers, started in whatever way a test wants.
+//! Configuration of a container with two small brokers. Each test decides how to start the process.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,7 +16,8 @@ pub struct SmallContainer {
 }
 
 impl SmallContainer {
-    /// Writes the configuration, with these lines in `[container.log]` and in `[defaults]`.
+    /// Writes the configuration, with the lines of `log` under `[container.log]` and those of `defaults` under
+    /// `[defaults]`.
     pub fn new(log: &str, defaults: &str) -> Outcome<SmallContainer> {
         let dir = tempfile::tempdir()?;
         let [first, second, admin, namesrv, http] = std::array::from_fn(|_| free_port());
@@ -31,7 +32,8 @@ impl SmallContainer {
         Ok(SmallContainer { dir, brokers, namesrv: address(namesrv), http: address(http).parse()? })
     }
 
-    /// Through a shell, which runs `before` first. Without that SIGHUP counts, also where the tests run under `nohup`.
+    /// Returns a command that starts mqcontainer through a shell, which runs `shell_prefix` first. With an empty
+    /// prefix, SIGHUP is reset to its default action, so that it takes effect even if the tests run under `nohup`.
     pub fn command(&self, shell_prefix: &str, level: &str) -> Command {
         let mut command = Command::new("sh");
         let exec = if shell_prefix.is_empty() { "exec env --default-signal=HUP" } else { "exec" };

@@ -1,4 +1,5 @@
-//! However the program is asked to end, it saves all that can be saved, and says what could not be.
+//! Shutdown tests. On every shutdown signal, the server must save all state that it can and report what it could not
+//! save.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -8,10 +9,10 @@ use crate::hostile::setup::SmallContainer;
 use crate::support::process::Process;
 use crate::support::{Outcome, Peer};
 
-/// Saved by nothing but an ordered stop.
+/// Makes the periodic flush so rare that only a graceful shutdown saves the consumer offsets.
 const RARE_OFFSET_FLUSH: &str = "flushConsumerOffsetInterval = \"1h\"\n";
 
-/// A message, and a consumer that has read it.
+/// Sends one message and commits a consumer offset past it.
 async fn consume(peer: &Peer, broker: &str) -> Outcome<()> {
     peer.send(broker, "T", "x").await?;
     let mut commit = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
@@ -39,7 +40,7 @@ async fn sighup_causes_graceful_shutdown() -> Outcome<()> {
     Ok(())
 }
 
-/// `nohup` ignores SIGHUP for the program; and who is used to a JVM asks with SIGQUIT for its threads.
+/// `nohup` starts a program with SIGHUP ignored, and operators who are used to a JVM send SIGQUIT to get a thread dump.
 #[tokio::test]
 async fn ignored_sighup_and_sigquit_do_not_stop_the_process() -> Outcome<()> {
     let setup = SmallContainer::new("", "")?;
@@ -56,13 +57,13 @@ async fn failure_to_save_one_file_does_not_prevent_saving_the_others() -> Outcom
     let setup = SmallContainer::new("", RARE_OFFSET_FLUSH)?;
     let process = start(&setup, "")?;
     consume(&Peer::new(), &setup.brokers[0]).await?;
-    // New content is written beside the file first.
+    // The broker first writes `topics.json.new`, so a directory with that name makes saving fail.
     std::fs::create_dir(setup.file("first/config/topics.json.new"))?;
     process.signal(Signal::TERM)?;
     assert_eq!(process.wait_for_exit()?.code(), Some(3));
     let log = setup.read("log")?;
     assert!(log.contains("not saved: DefaultCluster_first_0: topics.json: "), "{log}");
     assert!(setup.read("first/config/consumerOffset.json")?.contains("T@readers"));
-    assert!(!setup.file("first/abort").exists(), "the log was not closed");
+    assert!(!setup.file("first/abort").exists(), "the commit log was not closed cleanly");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A store with data of what this program leaves out.
+//! Startup with a store that contains data of features that mqcontainer does not support.
 
 use crate::hostile::setup::SmallContainer;
 use crate::support::process::Process;

@@ -1,19 +1,22 @@
-//! Drives a language's program by lines of words with tabs between them. It carries out each line by itself, beside the others.
+//! Line protocol that controls the gRPC client program of each language. Words are separated by tabs, and the program
+//! executes commands concurrently.
 //!
 //! ```text
-//! to it     NUMBER VERB key=value ...
-//! from it   NUMBER message key=value ...    any number of them
-//!           NUMBER ok key=value ...         or: NUMBER error text=...
+//! to the program     NUMBER VERB key=value ...
+//! from the program   NUMBER message key=value ...    zero or more
+//!                    NUMBER ok key=value ...         or: NUMBER error text=...
 //!
-//! producer | simple | push | lite-push | lite-simple    endpoint topic [group] [tags | sql]     starts a client, named by NUMBER
+//! producer | simple | push | lite-push | lite-simple    endpoint topic [group] [tags | sql]
+//!                                                       starts a client, identified by NUMBER
 //! send      client topic body [tag key color order lite at transaction=commit|rollback|open]    -> id handle
 //! recall    client topic handle -> id        receive    client topic invisible -> messages
 //! ack       client id                        change     client id invisible
 //! subscribe client lite                      close      client
 //! ```
 //!
-//! `color` is a user property, `order` the message group; times are seconds. What a push consumer gets and what a producer is asked about come as
-//! messages with the client's number. A push consumer fails at a body that begins with `fail`; a producer commits one that begins with `commit`.
+//! `color` is a user property, `order` is the message group, and times are in seconds. Deliveries to a push consumer
+//! and transaction check-backs to a producer are reported as `message` lines with the client's number. A push consumer
+//! fails messages whose body starts with `fail`. On a check-back, a producer commits if the body starts with `commit`.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -29,15 +32,15 @@ use super::deployment::Deployment;
 use super::language::Language;
 use crate::run::KillOnDrop;
 
-/// Longest wait for what must happen; never a measure of speed.
+/// A generous limit that only detects a hang. It does not test speed.
 pub const DEADLINE: Duration = Duration::from_secs(240);
 
-/// Seconds of invisibility that no test waits for.
+/// An invisible time, in seconds, that does not expire during a test.
 pub const LONG_INVISIBLE_SECS: &str = "900";
 
 pub type Arguments<'a> = [(&'a str, &'a str)];
 
-/// The words of a line; one that is not there is empty.
+/// The `key=value` pairs of a line. Indexing with a missing key returns an empty string.
 #[derive(Clone, Debug)]
 pub struct Fields(HashMap<String, String>);
 
@@ -49,13 +52,13 @@ impl Index<&str> for Fields {
     }
 }
 
-/// Who waits for the lines of one number.
+/// The channels that receive the output lines for one request number.
 struct PendingRequest {
     messages: Sender<Fields>,
     outcome: Sender<Result<Fields, String>>,
 }
 
-/// A running program.
+/// The running client program of one language.
 pub struct ClientProcess {
     pub language: Language,
     endpoint: String,
@@ -65,7 +68,7 @@ pub struct ClientProcess {
     _process: KillOnDrop,
 }
 
-/// What a line brought.
+/// The fields of a command's `ok` line, and the messages reported under its number.
 pub struct CommandResult {
     request_id: String,
     pub fields: Fields,
@@ -107,12 +110,12 @@ impl ClientProcess {
             .insert(request_id.clone(), PendingRequest { messages: messages.0, outcome: outcome.0 });
         let args: Vec<String> = args.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let line = format!("{request_id}\t{verb}\t{}\n", args.join("\t"));
-        self.input.lock().unwrap().write_all(line.as_bytes()).expect("the program runs");
+        self.input.lock().unwrap().write_all(line.as_bytes()).expect("write to the client program");
         let outcome = outcome.1.recv_timeout(DEADLINE).unwrap_or_else(|error| panic!("{line:.200}: {error}"));
         Ok(CommandResult { request_id, fields: outcome?, messages: messages.1 })
     }
 
-    /// Starts a client of this kind; `words` may name another endpoint.
+    /// Starts a client of the given kind. `args` may override the endpoint.
     pub fn client(&self, kind: &str, topic: &str, args: &Arguments) -> Client<'_> {
         let all = [("endpoint", &*self.endpoint), ("topic", topic)].into_iter().chain(args.iter().copied());
         let args = Vec::from_iter(all.collect::<HashMap<_, _>>());
@@ -121,7 +124,7 @@ impl ClientProcess {
             println!("start of {kind} of {topic}: {error}");
             start()
         };
-        // Libraries give a start a few seconds, which a loaded machine may not keep.
+        // Retry twice, because the libraries allow only a few seconds for startup, which a loaded machine may exceed.
         let started = start().or_else(retry).or_else(retry);
         let CommandResult { request_id, messages, .. } =
             started.unwrap_or_else(|error| panic!("start of {kind}: {error}"));
@@ -129,7 +132,8 @@ impl ClientProcess {
     }
 }
 
-/// Libraries print too; such lines have no number that anybody waits for.
+/// Routes an output line to its pending request. Lines without a known request number, such as library output, are
+/// ignored.
 fn deliver(line: &str, pending: &HashMap<String, PendingRequest>) {
     let mut parts = line.split('\t');
     let (Some(pending), Some(kind)) = (parts.next().and_then(|request_id| pending.get(request_id)), parts.next())
@@ -173,7 +177,7 @@ impl Client<'_> {
         self.run("ack", &[("id", &message["id"])]);
     }
 
-    /// At least so many messages of a simple consumer, not acknowledged.
+    /// Receives at least `count` messages with a simple consumer, without acknowledging them.
     #[track_caller]
     pub fn receive(&self, count: usize, invisible: &str) -> Vec<Fields> {
         let (mut received, started_at) = (Vec::new(), Instant::now());
@@ -189,7 +193,8 @@ impl Client<'_> {
         received
     }
 
-    /// At least so many messages of a simple consumer, each acknowledged before it asks for more.
+    /// Receives at least `count` messages with a simple consumer, and acknowledges each batch before receiving the
+    /// next.
     #[track_caller]
     pub fn consume(&self, count: usize) -> Vec<Fields> {
         let mut received = Vec::new();
@@ -199,7 +204,7 @@ impl Client<'_> {
         received
     }
 
-    /// The next messages of a listener or a checker.
+    /// Waits for the next `count` messages from a push consumer's listener or a producer's transaction checker.
     #[track_caller]
     pub fn await_callbacks(&self, count: usize) -> Vec<Fields> {
         let received: Vec<Fields> = (0..count).map_while(|_| self.messages.recv_timeout(DEADLINE).ok()).collect();

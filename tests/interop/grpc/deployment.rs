@@ -1,4 +1,4 @@
-//! A Proxy of ours and the brokers behind it.
+//! Test deployments of an mqcontainer Proxy and the brokers behind it.
 
 use std::fs;
 use std::path::Path;
@@ -19,36 +19,36 @@ use crate::server::{Broker, Server, free_ports};
 use crate::support::{Peer, create_topic_command};
 use crate::toolchain;
 
-/// A producer that ends its transaction by itself has 15 s for that.
+/// Broker settings. A producer has 15 s to end a transaction before the first check-back.
 const BROKER_CONFIG: &str = "transactionTimeOut=15000\ntransactionCheckInterval=1000\ntransactionCheckMax=1000\n\
                       brokerFastFailureEnable=false\nrecallMessageEnable=true\nenableLmq=true\nenableMultiDispatch=true";
 
-/// Short polls, so that consumers soon turn to the other broker, and close soon.
+/// Proxy settings. Long polls are short, so that consumers move on to the other broker and close quickly.
 const PROXY_CONFIG: &str = "grpcClientConsumerMinLongPollingTimeoutMillis = 2000\n\
                      grpcClientConsumerMaxLongPollingTimeoutMillis = 2000\ndefaultInvisibleTimeMills = 15000";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
-    /// One broker in the Proxy's container, one in another.
+    /// One broker runs in the Proxy's container, and one in another container.
     Colocated,
-    /// Two brokers in another container. gRPC clients are given the port of remoting.
+    /// Both brokers run in another container. gRPC clients connect to the Proxy's remoting port.
     StandaloneWithNative,
-    /// Java's NameServer and broker.
+    /// The Proxy runs alone, in front of a Java NameServer and a Java broker.
     StandaloneWithJava,
 }
 
 pub struct Deployment {
     pub layout: Layout,
     pub brokers: Vec<Broker>,
-    /// The Proxy's address for clients of remoting.
+    /// The Proxy's address for remoting clients.
     pub remoting: String,
     grpc: String,
     proxy: Mutex<Server>,
-    /// Another Proxy, alone, and its address.
+    /// A second, standalone Proxy and its address. It is started on first use.
     second_proxy: OnceLock<(Server, String)>,
-    /// What starts the Proxy's container again, and its HTTP port.
+    /// The configuration text and HTTP port of the Proxy's container, kept for restarts.
     configuration: (String, u16),
-    /// The NameServer, and the brokers that are not with the Proxy.
+    /// The NameServer and the brokers that run outside the Proxy's container.
     cluster: Server,
     admin: Peer,
     runtime: Runtime,
@@ -56,7 +56,7 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// None when it needs Java and there is none.
+    /// Starts the deployment. Returns `None` if the layout needs Java and Java is not installed.
     pub fn start(layout: Layout) -> Option<Deployment> {
         let dir = tempfile::tempdir().unwrap();
         let cluster_dir = dir.path().join("cluster");
@@ -110,12 +110,12 @@ impl Deployment {
         self.dir.path()
     }
 
-    /// What gRPC clients are given.
+    /// Returns the endpoint for gRPC clients.
     pub fn endpoint(&self) -> String {
         if self.layout == Layout::StandaloneWithNative { self.remoting.clone() } else { self.grpc.clone() }
     }
 
-    /// The same, and that of a second Proxy.
+    /// Returns the endpoints of the main Proxy and of a second Proxy, which is started on first use.
     pub fn two_endpoints(&self) -> [String; 2] {
         let (_, second) = self.second_proxy.get_or_init(|| {
             let ([grpc, http], dir) = ([(); 2].map(|()| free_ports(&[0])), self.directory().join("second"));
@@ -130,7 +130,7 @@ impl Deployment {
         [self.endpoint(), second.clone()]
     }
 
-    /// The Proxy's container.
+    /// Returns the Proxy's container.
     pub fn proxy(&self) -> MutexGuard<'_, Server> {
         self.proxy.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -141,7 +141,8 @@ impl Deployment {
         *proxy = start_proxy(self.directory(), &self.configuration, &self.cluster, &self.brokers);
     }
 
-    /// A topic for messages of this type with one queue on each of these brokers; returns when it has its route.
+    /// Creates a topic of message type `kind` with one queue on each of `brokers`, and waits until its route is
+    /// complete.
     pub fn create_topic(&self, topic: &str, kind: &str, brokers: &[Broker]) {
         self.call_brokers(brokers, &create_topic_command(topic, kind, 1));
         let route = || self.runtime.block_on(self.admin.route(&self.cluster.namesrv, topic));
@@ -160,7 +161,7 @@ impl Deployment {
         eventually("a dead letter", || pull().ok().filter(|bodies| !bodies.is_empty()))
     }
 
-    /// Waits until the first broker has a timer with all these words in its body, and returns that.
+    /// Waits until the first broker has a timer message whose body contains all `fragments`, and returns that body.
     pub fn timer_with(&self, fragments: &[&str]) -> String {
         let (broker, mut next) = (self.brokers[0].address(), QueueOffset(0));
         eventually("a timer", || {
@@ -171,7 +172,8 @@ impl Deployment {
     }
 
     pub fn call_brokers(&self, brokers: &[Broker], command: &Command) {
-        // Java's broker registers after each change, and would keep the Proxy's questions waiting behind many.
+        // Send one admin request at a time. A Java broker registers with the NameServer after each change, so many
+        // concurrent changes would delay the Proxy's requests.
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         for broker in brokers {
@@ -185,7 +187,7 @@ impl Drop for Deployment {
         if std::thread::panicking() {
             self.dir.disable_cleanup(true);
             eprintln!(
-                "{}{}the libraries' logs stay in {:?}",
+                "{}{}the client libraries' logs are kept in {:?}",
                 self.proxy().logs(),
                 self.cluster.logs(),
                 self.directory()
@@ -206,7 +208,7 @@ pub fn eventually<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> 
         if let Some(found) = poll() {
             return found;
         }
-        assert!(started_at.elapsed() < DEADLINE, "still not: {description}");
+        assert!(started_at.elapsed() < DEADLINE, "timed out waiting for: {description}");
         std::thread::sleep(Duration::from_millis(100));
     }
 }

@@ -1,4 +1,5 @@
-//! Installs each language's library and builds its program. Libraries are kept apart from programs, so a changed program is quickly built.
+//! Installation and build of each language's gRPC client. Libraries are cached separately from the test programs, so a
+//! changed program rebuilds quickly.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,8 @@ pub enum Language {
 impl Language {
     pub const ALL: [Language; 5] = [Language::Java, Language::Go, Language::Python, Language::Node, Language::Rust];
 
-    /// What starts its program; none where its tools are missing.
+    /// Builds the language's client program and returns the command that starts it, or `None` if the toolchain is
+    /// missing.
     pub fn command(self) -> Option<Command> {
         static BUILDING: Mutex<()> = Mutex::new(());
         let _build_guard = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,7 +85,7 @@ fn node() -> Command {
     node
 }
 
-/// Cargo knows by itself what is to be built again.
+/// Builds the Rust client. It needs no `build_cached`, because Cargo tracks changes itself.
 fn rust() -> Command {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("interop-grpc-rust");
     let output = command("cargo build -q --locked --target-dir", &source(".rust"), &target).output().unwrap();

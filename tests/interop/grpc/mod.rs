@@ -1,11 +1,12 @@
-//! The stock gRPC clients of five languages through our Proxy.
+//! Tests of the stock gRPC clients of five languages against the mqcontainer Proxy.
 //!
 //! ```text
-//!   scenarios, restart  --lines-->  client: a thin program on each library  --gRPC-->  deployment: Proxy, brokers
+//!   scenarios, restart  --lines-->  client: a thin program per library  --gRPC-->  deployment: Proxy, brokers
 //! ```
 //!
-//! A scenario is written once and runs with every language whose library offers what it needs. Java and Go use TLS, the others plaintext, as they
-//! come. `INTEROP_LANGUAGES=Go,Node` and `INTEROP_SCENARIOS=recall,restart` choose some.
+//! Each scenario is written once and runs in every language whose library supports it. The libraries use their
+//! defaults: TLS for Java and Go, and plaintext for the others. `INTEROP_LANGUAGES=Go,Node` and
+//! `INTEROP_SCENARIOS=recall,restart` select a subset.
 
 mod client;
 pub mod deployment;
@@ -36,7 +37,7 @@ fn with_a_standalone_proxy_and_a_java_broker() {
     run(Layout::StandaloneWithJava);
 }
 
-/// Everything at once, for scenarios mostly wait.
+/// Runs the scenarios of all languages concurrently, because they spend most of their time waiting.
 fn run(layout: Layout) {
     let languages =
         Language::ALL.into_iter().filter(|language| is_chosen("INTEROP_LANGUAGES", &format!("{language:?}")));

@@ -1,4 +1,4 @@
-//! Clients that are given two Proxies, each behind a port mapping, and lose the one that they use.
+//! Proxy failover. Clients know two Proxies, each behind a port forwarder, and lose the one that they are using.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use super::deployment::eventually;
 use super::language::Language;
 use super::scenarios::ScenarioContext;
 
-/// Bytes of a body that shows which way it took.
+/// Size of a body that is large enough for the byte counters to show which forwarder carried it.
 const LARGE_BODY_BYTES: usize = 200_000;
 
-/// Passes connections on to another port, and breaks them when it is dropped.
+/// Forwards connections to another address and counts their bytes. Dropping it closes the connections.
 struct PortForwarder {
     address: SocketAddr,
     bytes: Arc<AtomicUsize>,
@@ -49,7 +49,8 @@ async fn forward(sockets: [TcpStream; 2], bytes: Arc<AtomicUsize>) {
 
 pub fn fail_over_to_another_proxy(context: &ScenarioContext) {
     let ScenarioContext { deployment, program, name } = context;
-    // Go's library makes the whole list the server's name in TLS, which rustls refuses.
+    // Go must use plaintext here. Its library sends the whole endpoint list as the TLS server name, which rustls
+    // rejects.
     let plaintext = (program.language == Language::Go).then(|| {
         let mut command = Language::Go.command().unwrap();
         command.env("rocketmq.client.enableSsl", "false");
@@ -59,7 +60,7 @@ pub fn fail_over_to_another_proxy(context: &ScenarioContext) {
     deployment.create_topic(name, "NORMAL", &deployment.brokers[..1]);
     let mut forwarders = [(); 2].map(|()| Vec::from(deployment.two_endpoints().map(PortForwarder::new)));
     let endpoint_lists = forwarders.each_ref().map(|pair| match program.language {
-        // Its library takes a list for the name of one host.
+        // The Node library would treat a list as a single host name.
         Language::Node => pair[0].address.to_string(),
         Language::Rust => format!("{},{}", pair[0].address, pair[1].address),
         _ => format!("{};{}", pair[0].address, pair[1].address),
@@ -70,21 +71,25 @@ pub fn fail_over_to_another_proxy(context: &ScenarioContext) {
     let held = &consumer.receive(1, LONG_INVISIBLE_SECS)[0];
     if program.language == Language::Node {
         assert!(forwarders.iter().all(|both| both[0].bytes.load(SeqCst) > LARGE_BODY_BYTES));
-        // Its library ends the process when a connection breaks right after a client has closed.
+        // Leak the forwarders, because the Node library exits the process if a connection breaks just after a client is
+        // closed.
         return std::mem::forget(forwarders);
     }
     for pair in &mut forwarders {
         pair.retain(|forwarder| forwarder.bytes.load(SeqCst) < LARGE_BODY_BYTES);
-        assert_eq!(pair.len(), 1, "the message went through one of the mappings");
+        assert_eq!(pair.len(), 1, "the message must pass through exactly one forwarder");
     }
     let failed_at = Instant::now();
-    eventually("an ack with a receipt from before", || consumer.try_run("ack", &[("id", &held["id"])]).ok());
+    eventually("an ack with a receipt handle from before the failover", || {
+        consumer.try_run("ack", &[("id", &held["id"])]).ok()
+    });
     eventually("a send", || producer.try_run("send", &[("body", "moved")]).ok());
     let receive = || consumer.try_run("receive", &[("invisible", LONG_INVISIBLE_SECS)]).ok()?.messages.try_recv().ok();
     assert_eq!(&eventually("a message", receive)["body"], "moved");
-    println!("{name} goes on after {:.1?}", failed_at.elapsed());
+    println!("{name} recovered after {:.1?}", failed_at.elapsed());
     if program.language == Language::Rust {
-        // Its library keeps trying both addresses, also for its goodbye.
+        // Skip closing the clients, because the Rust library keeps trying both addresses, even for its shutdown
+        // notification.
         return std::mem::forget((producer, consumer));
     }
     (0..20).for_each(|_| drop(producer.send("none fails", &[])));

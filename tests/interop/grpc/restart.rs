@@ -1,4 +1,5 @@
-//! The Proxy is killed and started again while all languages send and consume; no client is started again.
+//! Proxy restart under load. The Proxy is killed and restarted while all languages send and consume, and no client is
+//! restarted.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::SeqCst;
@@ -12,26 +13,26 @@ use super::deployment::{Deployment, Layout, eventually};
 use super::language::Language;
 use super::scenarios::{ALL_EXCEPT_RUST, ScenarioContext};
 
-/// Sends of each language that are answered before the kill, at least, and as many after it.
+/// Minimum number of acknowledged sends per language before the kill, and again after the restart.
 const SENDS: usize = 30;
 
-/// Between two sends, so that consumers keep up.
+/// Delay between two sends, so that consumers keep up.
 const SEND_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 struct Progress {
-    /// Scenes whose clients have not started yet.
+    /// Number of scenarios whose clients have not started yet.
     starting: AtomicUsize,
-    /// Languages that have sent enough for the kill.
+    /// Number of languages that have completed `SENDS` sends. The Proxy is killed once all have.
     loaded: AtomicUsize,
     restarted: OnceLock<Instant>,
 }
 
 impl Progress {
-    /// Returns when the clients of all scenes have started.
+    /// Marks the calling scenario as started and waits until all other scenarios have started too.
     fn wait_for_all_started(&self) {
         self.starting.fetch_sub(1, SeqCst);
-        eventually("the other scenes", || (self.starting.load(SeqCst) == 0).then_some(()));
+        eventually("the start of the other scenarios", || (self.starting.load(SeqCst) == 0).then_some(()));
     }
 
     fn wait_for_restart(&self) -> Instant {
@@ -43,7 +44,8 @@ type RestartScenario = fn(&ScenarioContext, &Progress);
 
 const RESTART_SCENARIOS: [(&str, &[Language], RestartScenario); 3] = [
     ("restart", &Language::ALL, nothing_is_lost),
-    // Checks come over the telemetry, which the other libraries open again after minutes or never (docs/messaging/grpc-clients.md).
+    // Check-backs arrive on the telemetry stream, which the other libraries reopen only after minutes or never (see
+    // docs/messaging/grpc-clients.md).
     ("restart-check", &[Language::Java, Language::Node], a_producer_receives_check_backs),
     ("restart-lite", ALL_EXCEPT_RUST, a_lite_subscriber_continues),
 ];
@@ -60,7 +62,9 @@ pub fn under_load(deployment: &Deployment, programs: &[ClientProcess]) {
             let thread = thread::Builder::new().name(context.name.clone());
             thread.spawn_scoped(scope, move || context.run(|context| scenario(context, progress))).unwrap();
         }
-        eventually("load of all languages", || (progress.loaded.load(SeqCst) == programs.len()).then_some(()));
+        eventually("enough sends from all languages", || {
+            (progress.loaded.load(SeqCst) == programs.len()).then_some(())
+        });
         deployment.kill_and_start_proxy();
         progress.restarted.set(Instant::now()).unwrap();
     });
@@ -68,7 +72,8 @@ pub fn under_load(deployment: &Deployment, programs: &[ClientProcess]) {
 
 fn nothing_is_lost(context: &ScenarioContext, progress: &Progress) {
     let producer = context.multi_broker_producer("NORMAL");
-    // Java's broker keeps what was on its way to a push consumer for the group's consumeTimeoutMinute.
+    // A Java broker keeps messages that were in flight to a push consumer invisible for the group's
+    // `consumeTimeoutMinute`, which is too long to wait for.
     let uses_push_consumer =
         context.program.language != Language::Rust && context.deployment.layout != Layout::StandaloneWithJava;
     let push = uses_push_consumer.then(|| context.consumer("push", "push", &[]));
@@ -80,21 +85,26 @@ fn nothing_is_lost(context: &ScenarioContext, progress: &Progress) {
     let mut acknowledged = thread::scope(|scope| {
         scope.spawn(move || consume(&simple, received, is_finished));
         let acknowledged = produce(context, &producer, progress);
-        eventually("all that was answered", || acknowledged.is_subset(&received.lock().unwrap()).then_some(()));
+        eventually("delivery of all acknowledged messages", || {
+            acknowledged.is_subset(&received.lock().unwrap()).then_some(())
+        });
         is_finished.store(true, SeqCst);
         acknowledged
     });
-    eventually("an ack with a receipt from before", || holder.try_run("ack", &[("id", &held["id"])]).ok());
+    eventually("an ack with a receipt handle from before the restart", || {
+        holder.try_run("ack", &[("id", &held["id"])]).ok()
+    });
     while let Some(push) = push.as_ref().filter(|_| !acknowledged.is_empty()) {
         acknowledged.remove(&push.await_callbacks(1)[0]["id"]);
     }
 }
 
-/// It sends nothing after the restart, by which the new Proxy could learn of it.
+/// The new Proxy must deliver check-backs to the producer, even though no send after the restart announces that
+/// producer.
 fn a_producer_receives_check_backs(context: &ScenarioContext, progress: &Progress) {
     let (producer, consumer) = (context.producer("TRANSACTION"), context.consumer("simple", "simple", &[]));
     progress.wait_for_all_started();
-    // The kill may come first.
+    // Retry, because the Proxy may be killed before this send completes.
     eventually("a send", || producer.try_run("send", &[("body", "commit when asked"), ("transaction", "open")]).ok());
     let restarted = progress.wait_for_restart();
     let receive = || consumer.try_run("receive", &[("invisible", "10")]).ok()?.messages.try_recv().ok();
@@ -108,17 +118,20 @@ fn a_lite_subscriber_continues(context: &ScenarioContext, progress: &Progress) {
     let restarted = progress.wait_for_restart();
     eventually("a send", || producer.try_run("send", &[("body", "afterwards"), ("lite", "mine")]).ok());
     assert_eq!(&consumer.await_callbacks(1)[0]["body"], "afterwards");
-    println!("{} goes on after {:.1?}", context.name, restarted.elapsed());
+    println!("{} recovered after {:.1?}", context.name, restarted.elapsed());
 }
 
-/// Returns the ids of the sends that were answered.
+/// Sends until `SENDS` sends have succeeded after the restart. Returns the ids of all acknowledged messages.
 fn produce(context: &ScenarioContext, producer: &Client, progress: &Progress) -> HashSet<String> {
     let (mut acknowledged, mut sends_after_restart, started_at) = (HashSet::new(), 0, Instant::now());
     while sends_after_restart < SENDS {
         thread::sleep(SEND_INTERVAL);
         let restarted = progress.restarted.get();
         let sent = producer.try_run("send", &[("body", "load")]).map(|done| done.fields);
-        assert!(started_at.elapsed() < DEADLINE, "{sends_after_restart} sends after the restart, and last {sent:?}");
+        assert!(
+            started_at.elapsed() < DEADLINE,
+            "only {sends_after_restart} sends succeeded after the restart; last result: {sent:?}"
+        );
         let Ok(sent) = sent else { continue };
         acknowledged.insert(sent["id"].to_owned());
         progress.loaded.fetch_add(usize::from(acknowledged.len() == SENDS), SeqCst);
@@ -134,7 +147,7 @@ fn consume(consumer: &Client, received: &Mutex<HashSet<String>>, is_finished: &A
     eventually("the end of the load", || {
         for message in consumer.try_run("receive", &[("invisible", "10")]).ok()?.messages.try_iter() {
             received.lock().unwrap().insert(message["id"].to_owned());
-            // What is not acknowledged comes again.
+            // A failed ack is harmless, because the message is redelivered.
             let _failed = consumer.try_run("ack", &[("id", &message["id"])]);
         }
         is_finished.load(SeqCst).then_some(())

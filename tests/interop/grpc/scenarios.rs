@@ -1,4 +1,5 @@
-//! What applications do. That a message does not come is seen by one that would have come after it.
+//! Application scenarios for the gRPC clients. To show that a message is not delivered, a scenario waits for another
+//! message that would have arrived after it.
 
 use std::collections::BTreeSet;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -13,7 +14,8 @@ use super::language::Language::{self, Go, Java, Node, Python};
 
 const ALL: &[Language] = &Language::ALL;
 
-/// Rust's library has a producer without recall and a simple consumer that only acknowledges.
+/// Languages for features that the Rust library lacks. Its producer cannot recall, and its only consumer is a simple
+/// consumer that can just receive and acknowledge.
 pub const ALL_EXCEPT_RUST: &[Language] = &[Java, Go, Python, Node];
 
 type Scenario = fn(&ScenarioContext);
@@ -35,10 +37,10 @@ pub const SCENARIOS: &[(&str, &[Language], Scenario)] = &[
     ("lite_simple", &[Python], lite_simple),
 ];
 
-/// Those of a Proxy before Java's broker alone.
+/// Scenarios that run only when the Proxy is in front of a Java broker.
 pub const JAVA_BROKER_SCENARIOS: &[(&str, &[Language], Scenario)] = &[("consume_timeout", &[Java], consume_timeout)];
 
-/// One scenario in one language; its topic and its group have its name.
+/// One run of a scenario in one language. Its topic and consumer groups are named after `name`.
 pub struct ScenarioContext<'a> {
     pub deployment: &'a Deployment,
     pub program: &'a ClientProcess,
@@ -56,19 +58,19 @@ impl<'a> ScenarioContext<'a> {
         println!("PASS {} ({:.1?})", self.name, started_at.elapsed());
     }
 
-    /// Of a topic with a single queue.
+    /// Creates a topic with a single queue and starts a producer for it.
     pub fn producer(&self, kind: &str) -> Client<'a> {
         self.deployment.create_topic(&self.name, kind, &self.deployment.brokers[..1]);
         self.program.client("producer", &self.name, &[])
     }
 
-    /// Of a topic on all brokers.
+    /// Creates a topic on all brokers and starts a producer for it.
     pub fn multi_broker_producer(&self, kind: &str) -> Client<'a> {
         self.deployment.create_topic(&self.name, kind, &self.deployment.brokers);
         self.program.client("producer", &self.name, &[])
     }
 
-    /// In a group that nobody has created.
+    /// Starts a consumer in a group that has not been created beforehand.
     pub fn consumer(&self, kind: &str, group: &str, args: &Arguments) -> Client<'a> {
         let group = format!("{}-{group}", self.name);
         self.program.client(kind, &self.name, &[&[("group", &*group)], args].concat())
@@ -78,11 +80,12 @@ impl<'a> ScenarioContext<'a> {
         self.consumer("simple", "simple", &[])
     }
 
-    /// Of a lite topic.
+    /// Starts a consumer and subscribes it to `lite_topic`.
     pub fn lite_subscriber(&self, kind: &str, lite_topic: &str) -> Client<'a> {
         let attributes = [("+lite.bind.topic".to_owned(), self.name.clone())].into();
         let consumer = self.consumer_in_group(kind, SubscriptionGroupConfig { attributes, ..ordered_group() });
-        // Python's simple consumer starts without waiting for its settings, and has no quota until they come.
+        // Retry, because Python's simple consumer starts without waiting for its settings and has no subscription quota
+        // until they arrive.
         eventually("a subscription", || consumer.try_run("subscribe", &[("lite", lite_topic)]).ok());
         consumer
     }
@@ -111,14 +114,15 @@ fn fields(context: &ScenarioContext) {
     for body in ["größer 大".to_owned(), "0123456789abcdef".repeat(65_536)] {
         let sent = producer.send(&body, &args);
         let received = &consumer.consume(1)[0];
-        assert!(received["body"] == body, "a body of {} bytes came as {:.40}", body.len(), &received["body"]);
+        assert!(received["body"] == body, "a body of {} bytes was received as {:.40}", body.len(), &received["body"]);
         for (key, value) in [("id", &sent["id"]), ("topic", &context.name), ("attempt", "1")].into_iter().chain(args) {
             assert_eq!(&received[key], value, "{key}");
         }
     }
 }
 
-/// Flags and bodies of Java 5.5.0's remoting producer for "ab" twenty times: zlib, LZ4, Zstandard.
+/// System flags and compressed bodies that the Java 5.5.0 remoting producer generates for "ab" repeated twenty times,
+/// with zlib, LZ4 and Zstandard.
 const COMPRESSED: [(i32, &[u8]); 3] = [
     (0x301, b"\x78\x5e\x4b\x4c\x4a\x24\x0a\x02\x00\x38\x7b\x0f\x3d"),
     (
@@ -131,7 +135,8 @@ const COMPRESSED: [(i32, &[u8]); 3] = [
 fn compressed(context: &ScenarioContext) {
     let brokers = &context.deployment.brokers[..1];
     context.deployment.create_topic(&context.name, "NORMAL", brokers);
-    // The Proxy inflates the first; Java's library knows the others by their first bytes.
+    // The Proxy decompresses zlib bodies. Only the Java library handles the other two, which it recognizes by their
+    // magic bytes.
     let codec_count = if context.program.language == Java { 3 } else { 1 };
     for (flags, body) in &COMPRESSED[..codec_count] {
         let mut command = crate::support::send_command(&context.name, None, (*body).into());
@@ -194,7 +199,7 @@ fn recall(context: &ScenarioContext) {
 
 fn transactions(context: &ScenarioContext) {
     let (producer, consumer) = (context.producer("TRANSACTION"), context.simple_consumer());
-    // A check would decide the other way about the first two.
+    // For the first two messages, a check-back would give the opposite result from the producer's explicit decision.
     producer.send("commit if asked, but rolled back", &[("transaction", "rollback")]);
     producer.send("ended by its producer", &[("transaction", "commit")]);
     producer.send("roll back when asked", &[("transaction", "open")]);
@@ -228,7 +233,7 @@ fn change_invisible_time(context: &ScenarioContext) {
     consumer.ack(kept);
 }
 
-/// Two more attempts, a second apart. Node's library knows only the exponential policy.
+/// Configures `group` for two retries, one second apart. The Node library supports only the exponential policy.
 fn with_fast_retries(context: &ScenarioContext, group: SubscriptionGroupConfig) -> SubscriptionGroupConfig {
     let group_retry_policy = GroupRetryPolicy {
         customized_retry_policy: Some(CustomizedRetryPolicy { next: vec![1000; 4] }),
@@ -262,23 +267,30 @@ fn ordered_retries(context: &ScenarioContext) {
     let mut deliveries = consumer.await_callbacks(5);
     let is_duplicated = deliveries[1..].iter().any(|message| message["body"] == *"first");
     if is_duplicated && (context.program.language, context.deployment.layout) == (Python, Layout::StandaloneWithJava) {
-        // Seen once: both copies of the batch were consumed side by side. The order of acks cannot explain it. Here Java's
-        // broker blocks the queue, for 15 minutes, and the Proxy ends that early only for a client that has left or did
-        // not get the response. The library repeats an attemptId only after a receive has raised an exception.
-        // Java 5.5.0 has a race that fits, though it was not reproduced: every 10 s `QueueLevelConsumerManager.autoClean`
-        // removes a group's empty map without a lock. If the group's first `update` has just fetched that map, the batch
-        // is recorded in a detached one, and the next pop gets it again.
+        // Tolerate a duplicate that was observed once with Python and a Java broker: two copies of the batch were
+        // consumed concurrently.
+        //
+        // The order of acks cannot explain it. The Java broker blocks the queue for 15 minutes here, and the Proxy
+        // unblocks it early only if the client has left or did not get the response. The library reuses an `attemptId`
+        // only after a receive raised an exception.
+        //
+        // A race in Java 5.5.0 would explain it, but was not reproduced. Every 10 s,
+        // `QueueLevelConsumerManager.autoClean` removes a group's empty map without a lock. If the group's first
+        // `update` has just fetched that map, the batch is recorded in a detached map, and the next pop returns it
+        // again.
         return assert_eq!(context.deployment.dead_letters(&context.name)[0], "fail");
     }
     if context.program.language == Go {
-        // Its library goes on with what it has received while a message waits for its next attempt, with Java's Proxy too.
+        // The Go library continues with already received messages while a failed one waits for its retry. It does the
+        // same with the Java Proxy.
         deliveries[2..].sort_by_key(|message| message["body"] == *"last");
     }
     assert_eq!(column(&deliveries, "body"), ["first", "fail", "fail", "fail", "last"]);
     assert_eq!(context.deployment.dead_letters(&context.name), ["fail"]);
 }
 
-/// Java's broker would not know a receipt again after a renewal, so it is asked for the group's whole time at once.
+/// A Java broker would not recognize a receipt handle after a renewal, so the Proxy must request the group's whole
+/// consume timeout as the invisible time.
 fn consume_timeout(context: &ScenarioContext) {
     let producer = context.producer("NORMAL");
     let consumer =
@@ -306,7 +318,7 @@ fn lite(context: &ScenarioContext, kind: &str, receive_two: fn(&Client) -> Vec<F
     assert_eq!((column(&received, "body"), column(&received, "lite")), (vec!["1", "3"], vec!["mine"; 2]));
 }
 
-/// On one topic.
+/// Sends one message per language to a shared topic and checks that every language receives all of them.
 pub fn every_language_reads_every_other(deployment: &Deployment, programs: &[ClientProcess]) {
     deployment.create_topic("everybody", "NORMAL", &deployment.brokers[..1]);
     let names: Vec<String> = programs.iter().map(|program| format!("{:?}", program.language)).collect();
@@ -315,6 +327,6 @@ pub fn every_language_reads_every_other(deployment: &Deployment, programs: &[Cli
     }
     for (program, name) in programs.iter().zip(&names) {
         let received = program.client("simple", "everybody", &[("group", name)]).consume(names.len());
-        assert_eq!(column(&received, "body"), names, "as {name} reads it");
+        assert_eq!(column(&received, "body"), names, "messages as received by {name}");
     }
 }

@@ -1,4 +1,5 @@
-//! Three brokers and three Controllers, each a process on a host of its own, configured by files that Java takes too.
+//! A Controller-mode group of three brokers and three Controllers. Each is a process on its own host, with a
+//! configuration file that Java RocketMQ accepts too.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -15,23 +16,24 @@ use crate::cluster::member::{self, Member, NetworkHost};
 use crate::cluster::network::{Host, Network};
 use crate::support::{DEADLINE, Outcome, Peer};
 
-/// The brokers come first.
+/// Number of brokers. They have the lowest process indexes, followed by the Controllers.
 const BROKERS: usize = 3;
 pub const PROCESSES: usize = 6;
 
-/// Every host is a network namespace of this test, with ports of its own.
+/// All processes can use the same port, because every host is a separate network namespace.
 const PORT: u16 = 20_911;
 
-/// Java's slaves come back into the set sooner for the next fault, and its idle timer wheel does not take half a core. A new master waits for neither.
+/// Extra settings for Java brokers. Slaves rejoin the SyncStateSet sooner, ready for the next fault, and the idle timer
+/// wheel does not use half a core. Neither change affects how long a failover takes.
 const JAVA_BROKER_SETTINGS: &str = "registerNameServerPeriod=10000\nhaSendHeartbeatInterval=1000\nhaHousekeepingInterval=4000\ntimerWheelEnable=false\n";
 
-/// Within this time a Java slave has registered and connected once more.
+/// Time within which a Java slave registers and reconnects at least once.
 const SLAVE_RECONNECT_TIMEOUT: Duration = Duration::from_secs(16);
 
 pub struct Group {
     pub members: Vec<Member>,
     name_server: Member,
-    /// The class path, when they are Java's.
+    /// The Java class path, if the brokers and Controllers are Java RocketMQ processes.
     java_class_path: Option<String>,
     _dir: TempDir,
 }
@@ -66,7 +68,7 @@ impl Group {
         Ok(group)
     }
 
-    /// Starts one of them.
+    /// Starts the broker or Controller with the given process index.
     pub fn start_process(&mut self, process: usize) -> Outcome<()> {
         let class = if process < BROKERS { "broker.BrokerStartup" } else { "controller.ControllerStartup" };
         match &self.java_class_path {
@@ -83,7 +85,8 @@ impl Group {
         self.members[..BROKERS].iter().map(|member| member.address[0].clone()).collect()
     }
 
-    /// Waits until all Controllers know their leader and all brokers are in sync. Says who is master, and who that leader.
+    /// Waits until all Controllers agree on a leader and all brokers are in sync. Returns the process indexes of the
+    /// master and of the Controller leader.
     pub async fn wait_until_healthy(&self, leader_watcher: &LeaderWatcher) -> (usize, usize) {
         let started = Instant::now();
         loop {
@@ -92,13 +95,15 @@ impl Group {
             {
                 return roles;
             }
-            assert!(started.elapsed() < scaled_for_java(DEADLINE), "the group is still not whole");
+            assert!(started.elapsed() < scaled_for_java(DEADLINE), "timed out waiting for the group to become healthy");
             tokio::time::sleep(scaled_for_java(Duration::from_millis(30))).await;
         }
     }
 
-    /// A Java slave may be given the address of the old master first. It waits for that one for good, and copies from it when it is back, outside of
-    /// the set. So it is restarted unless it comes to the new master by itself.
+    /// Restarts the Java slave unless it connects to the new master by itself.
+    ///
+    /// A Java slave may be given the old master's address first. It then waits for that broker indefinitely and, once
+    /// the broker is back, replicates from it outside the SyncStateSet.
     pub async fn reattach_java_slave(&mut self, leader_watcher: &LeaderWatcher, old_master: usize) -> Outcome<()> {
         let (peer, master, started) = (Peer::new(), leader_watcher.leader().await, Instant::now());
         while started.elapsed() < SLAVE_RECONNECT_TIMEOUT {
@@ -141,7 +146,8 @@ impl Group {
         (in_sync == BROKERS && leader_watcher.leader().await == master).then_some((master, leader))
     }
 
-    /// Our logs become equal, and everything stops in order. Java leaves what it has cut away in its files.
+    /// Waits until the commit logs are equal and shuts all processes down gracefully. For a Java group, only stops the
+    /// NameServer: Java leaves truncated data in its files, so the logs cannot be compared.
     pub async fn finish(mut self) -> Outcome<()> {
         if self.java_class_path.is_none() {
             for other in &self.members[1..BROKERS] {

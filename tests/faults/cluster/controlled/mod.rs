@@ -1,12 +1,14 @@
-//! Faults of a group under Controllers, with the clients, the history and the verdict of [`crate::cluster::dledger`].
+//! Fault tests of a Controller-mode group. They reuse the clients, history and delivery report of
+//! [`crate::cluster::dledger`].
 //!
 //! ```text
 //! NameServer, producers, consumer        three brokers            three Controllers
 //!        Host::TEST -------------------- Host(1) .. Host(3) ----- Host(4) .. Host(6)
 //! ```
 //!
-//! `FAULTS=50` makes so many of each kind instead of three, `FAULTS_ONLY=master-kill` only those. With `FAULTS_JAVA=class path` brokers and
-//! Controllers are Java's; what they lose is shown and fails no test.
+//! `FAULTS=50` injects 50 faults of each kind instead of three, and `FAULTS_ONLY=master-kill` injects only the listed
+//! kinds. With `FAULTS_JAVA=<class path>`, the brokers and Controllers are Java RocketMQ processes. Messages that they
+//! lose are reported but do not fail the test.
 
 mod group;
 
@@ -27,19 +29,19 @@ use group::{Group, PROCESSES};
 #[derive(Clone, Copy, Debug)]
 enum FaultKind {
     Killed,
-    /// SIGTERM.
+    /// The process is shut down with SIGTERM.
     Stopped,
-    /// SIGSTOP, and SIGCONT.
+    /// The process is paused with SIGSTOP and later resumed with SIGCONT.
     Suspended,
-    /// From everybody, as if its host were gone.
+    /// The process is cut off from all other hosts, as if its host had failed.
     Isolated,
-    /// Nothing it sends reaches brokers or Controllers; clients still reach it.
+    /// Packets from the process to brokers and Controllers are dropped. Clients can still reach it.
     OutboundBlocked,
-    /// Nothing they send reaches it.
+    /// Packets from brokers and Controllers to the process are dropped.
     InboundBlocked,
 }
 
-/// Its name, what is done to the master, and whether to the leader of the Controllers too.
+/// A fault's name, what happens to the master, and whether the same happens to the Controller leader.
 type Fault = (&'static str, FaultKind, bool);
 
 #[test]
@@ -83,7 +85,7 @@ fn faults_under_load(fault_types: &[Fault]) -> Outcome<()> {
             let started_at = history.record_fault(name, "start");
             block_in_place(|| victims.iter().try_for_each(|victim| inject(kind, *victim, &mut group, &network)))?;
             let elected = tokio::time::timeout(DEADLINE, leader_watcher.wait_for_leader_change(master)).await;
-            assert!(elected.is_ok(), "{name}: nobody is master but n{master}");
+            assert!(elected.is_ok(), "{name}: no new master was elected to replace n{master}");
             history.wait_for_accepted_after(started_at).await;
             history.wait_for_accepted(rng.between(20, 100)).await;
             if group.is_java() {
@@ -96,7 +98,7 @@ fn faults_under_load(fault_types: &[Fault]) -> Outcome<()> {
         group.wait_until_healthy(&leader_watcher).await;
         let reread_result = clients.finish().await;
         if group.is_java() {
-            println!("read again: {reread_result:?}");
+            println!("result of rereading all messages: {reread_result:?}");
             report_history(&history)?;
         } else {
             reread_result?;

@@ -1,4 +1,4 @@
-//! Producers and a consumer of a group, and how they find its leader.
+//! Producers and a consumer for a replica group, and the watcher that finds the group's leader for them.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -13,43 +13,45 @@ use super::history::{History, SendOutcome};
 use crate::rng::SeededRng;
 use crate::support::{DEADLINE, Outcome, Peer, Refused};
 
-/// Each has a topic, and sends its messages one after the other.
+/// Number of producers. Each has its own topic and sends one message at a time.
 const PRODUCERS: usize = 8;
 
-/// From an answer to the next message, and from one look at a member or a queue to the next.
+/// Delay between a producer's successful send and its next message.
 const SEND_INTERVAL: Duration = Duration::from_millis(15);
+/// Delay between two polls of a member or a queue, and before a failed send is retried.
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
-/// Java: `sendMsgTimeout`.
+/// Timeout of one send attempt, like `sendMsgTimeout` in the Java client.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A member that does not answer within that time is asked anew.
+/// Timeout of a status query or pull, after which the client reconnects and tries again.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Java's brokers are asked a tenth as often: six JVMs on a small machine have enough to do, and their pauses are seconds.
+/// Multiplies `duration` by ten when testing Java brokers. Six JVMs already load a small machine heavily, and their
+/// outages last seconds, so frequent polling is not needed.
 pub fn scaled_for_java(duration: Duration) -> Duration {
     static IS_JAVA: LazyLock<bool> = LazyLock::new(|| std::env::var_os("FAULTS_JAVA").is_some());
     if *IS_JAVA { 10 * duration } else { duration }
 }
 
-/// What the members say of themselves.
+/// The leadership status that each member last reported.
 #[derive(Clone, Debug)]
 struct LeaderClaims {
-    /// Whether each answered when it was asked last.
+    /// Whether each member responded to the latest status query.
     reachable: Vec<bool>,
-    /// Who says that it leads, and the how manieth claim that was.
+    /// For each member that claims to be the leader, the sequence number of that claim.
     claim_order: Vec<Option<usize>>,
     claim_count: usize,
 }
 
 impl LeaderClaims {
-    /// One that was cut off does not know of its successor yet: the youngest claim counts.
+    /// Returns the member with the most recent claim, because a partitioned leader may not know that it was replaced.
     fn leader(&self) -> Option<usize> {
         let claims = self.claim_order.iter().enumerate().filter(|(_, claim_order)| claim_order.is_some());
         claims.max_by_key(|(_, claim_order)| **claim_order).map(|(member, _)| member)
     }
 
-    /// Returns whether that is news.
+    /// Records a member's status (`None` if it did not respond) and returns whether anything changed.
     fn record(&mut self, member: usize, is_leader: Option<bool>) -> bool {
         let before = (self.reachable[member], self.claim_order[member]);
         self.reachable[member] = is_leader.is_some();
@@ -59,14 +61,14 @@ impl LeaderClaims {
                 self.claim_order[member] = Some(self.claim_count);
             }
             Some(false) => self.claim_order[member] = None,
-            // Whoever is silent may lead still.
+            // A member that does not respond may still be the leader.
             Some(true) | None => {}
         }
         before != (self.reachable[member], self.claim_order[member])
     }
 }
 
-/// Asks every member all the time whether it leads.
+/// Continuously polls every member to find out which one is the leader.
 #[derive(Clone)]
 pub struct LeaderWatcher {
     pub addresses: Arc<[String]>,
@@ -74,7 +76,7 @@ pub struct LeaderWatcher {
 }
 
 impl LeaderWatcher {
-    /// It goes on until the runtime ends.
+    /// Starts polling the given addresses. Polling continues until the runtime shuts down.
     pub fn start(addresses: Vec<String>) -> LeaderWatcher {
         let count = addresses.len();
         let claims = watch::Sender::new(LeaderClaims {
@@ -105,28 +107,28 @@ impl LeaderWatcher {
         }
     }
 
-    /// Waits until somebody leads.
+    /// Waits until there is a leader and returns its index.
     pub async fn leader(&self) -> usize {
         let mut claims = self.claims.subscribe();
         let found = claims.wait_for(|claims| claims.leader().is_some()).await;
         found.unwrap().leader().unwrap()
     }
 
-    /// Waits until somebody else leads.
+    /// Waits until a member other than `leader` is the leader.
     pub async fn wait_for_leader_change(&self, leader: usize) {
         let mut claims = self.claims.subscribe();
         let has_changed = |claims: &LeaderClaims| claims.leader().is_some_and(|other| other != leader);
         drop(claims.wait_for(has_changed).await);
     }
 
-    /// Whether all members answer, and one of them leads.
+    /// Returns whether all members respond and exactly one claims to be the leader.
     pub fn all_reachable_with_one_leader(&self) -> bool {
         let claims = self.claims.borrow();
         claims.reachable.iter().all(|reachable| *reachable) && claims.claim_order.iter().flatten().count() == 1
     }
 }
 
-/// Who sends and who receives.
+/// The running producers and consumer.
 pub struct Clients {
     producers: Vec<JoinHandle<i64>>,
     consumer: JoinHandle<Consumer>,
@@ -160,8 +162,8 @@ impl Clients {
         Clients { producers, consumer, stop_flag, leader_watcher: leader_watcher.clone() }
     }
 
-    /// Producers end when their last message is accepted, the consumer when it has all that was. Then everything is read once more: what a
-    /// consumer has seen stays.
+    /// Stops each producer once its last message is accepted, and the consumer once it has received all accepted
+    /// messages. Then reads everything again to verify that no message has changed since it was consumed.
     pub async fn finish(self) -> Outcome<()> {
         self.stop_flag.store(true, Ordering::Relaxed);
         let mut last_offsets = Vec::new();
@@ -176,14 +178,14 @@ impl Clients {
         for (index, (first, second)) in consumer.received.iter().zip(&verifier.received).enumerate() {
             let common_len = first.len().min(second.len());
             if first[..common_len] != second[..common_len] {
-                return Err(format!("{}: other messages than before", topic(index)).into());
+                return Err(format!("{}: rereading returned different messages", topic(index)).into());
             }
         }
         Ok(())
     }
 }
 
-/// OpenChaos looks for the order of these.
+/// Returns the producer's sharding key. OpenChaos checks message order per sharding key.
 fn sharding_key(producer: usize) -> String {
     format!("shardingKey{producer}")
 }
@@ -202,13 +204,13 @@ struct Producer {
     peer: Peer,
     leader_watcher: LeaderWatcher,
     history: Arc<History>,
-    /// The next value of all producers.
+    /// Counter shared by all producers, which gives each message a unique value.
     next_value: Arc<AtomicUsize>,
     rng: SeededRng,
 }
 
 impl Producer {
-    /// Returns the place of its last message.
+    /// Sends messages until `stop_flag` is set. Returns the queue offset of the last message, or -1 if there was none.
     async fn run(mut self, stop_flag: Arc<AtomicBool>) -> i64 {
         let mut last_offset = -1;
         while !stop_flag.load(Ordering::Relaxed) {
@@ -225,7 +227,7 @@ impl Producer {
         last_offset
     }
 
-    /// One try. Whoever hears that another one leads waits no more.
+    /// Makes one send attempt, which is abandoned as soon as the leader changes.
     async fn send(&self, value: usize, padding: usize) -> Option<QueueOffset> {
         let leader = self.leader_watcher.leader().await;
         let address = &self.leader_watcher.addresses[leader];
@@ -234,8 +236,8 @@ impl Producer {
         let topic = topic(self.index);
         let sent = tokio::select! {
             sent = self.peer.send(address, &topic, &body) => sent,
-            () = self.leader_watcher.wait_for_leader_change(leader) => Err("another one leads".into()),
-            () = tokio::time::sleep(SEND_TIMEOUT) => Err("no answer".into()),
+            () = self.leader_watcher.wait_for_leader_change(leader) => Err("the leader changed".into()),
+            () = tokio::time::sleep(SEND_TIMEOUT) => Err("no response".into()),
         };
         let outcome = match &sent {
             Ok(_) => (SendOutcome::Success, "SEND_OK".to_owned()),
@@ -249,7 +251,8 @@ impl Producer {
     }
 }
 
-/// Without a connection nothing has left; a member that refuses may have stored the message and lost the lead since.
+/// Classifies a failed send. Only a failed connect proves that the message was not stored: a member that returns an
+/// error may have stored the message and then lost its leadership.
 fn outcome_from_error(error: &(dyn std::error::Error + 'static)) -> SendOutcome {
     match error.downcast_ref() {
         Some(CallError::Connect { .. }) => SendOutcome::Failure,
@@ -261,7 +264,7 @@ struct Consumer {
     peer: Peer,
     leader_watcher: LeaderWatcher,
     history: Option<Arc<History>>,
-    /// All values, by topic.
+    /// The values received so far, per topic.
     received: Vec<Vec<String>>,
 }
 
@@ -274,7 +277,7 @@ impl Consumer {
         self
     }
 
-    /// Reads until it has the messages at these places.
+    /// Polls until the consumer has received each topic up to and including its offset in `last_offsets`.
     async fn read_up_to(&mut self, last_offsets: &[i64]) {
         let reading = async {
             while self.received.iter().zip(last_offsets).any(|(received, end)| received.len() as i64 <= *end) {
@@ -284,11 +287,11 @@ impl Consumer {
         };
         assert!(
             tokio::time::timeout(DEADLINE, reading).await.is_ok(),
-            "queues end before what was accepted: {last_offsets:?}"
+            "the queues end before the offsets of the last accepted messages: {last_offsets:?}"
         );
     }
 
-    /// What is new in each topic, at whoever leads.
+    /// Pulls the new messages of each topic from the current leader.
     async fn poll(&mut self) {
         let address = &self.leader_watcher.addresses[self.leader_watcher.leader().await];
         for index in 0..self.received.len() {
@@ -298,7 +301,7 @@ impl Consumer {
                     .await;
             let bodies = match pulled {
                 Ok(Ok(bodies)) => bodies,
-                // A topic that nobody has sent to yet, a member that is behind.
+                // The topic has no messages yet, or the member is lagging.
                 Ok(Err(error)) if error.is::<Refused>() => continue,
                 Ok(Err(_)) | Err(_) => return self.peer.disconnect(address),
             };

@@ -1,42 +1,43 @@
-//! What a history says of the messages: whether one is lost, there too often, out of its order, or from nowhere.
+//! Delivery check of a history. It finds messages that were lost, duplicated, reordered, or received but never sent.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::{Entry, HashMap};
 
 use super::history::{HistoryLine, SendOutcome};
 
-/// The sum of a history. `lost`, `doubled`, `disordered` and `invented` must be empty.
+/// Summary of a history. `lost`, `duplicated`, `out_of_order` and `never_sent` must be empty.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DeliveryReport {
     pub accepted: usize,
     pub received: usize,
-    /// Received more than once, as often as its producer did not know and sent it again: at least once is what a send promises.
+    /// Number of extra deliveries caused by a producer retrying after an unknown outcome. These are allowed, because
+    /// delivery is at least once.
     pub redelivered: usize,
-    /// Accepted, and no consumer ever had it.
+    /// Values that were accepted but never received.
     pub lost: Vec<String>,
-    /// Received more often than it can have been stored.
+    /// Values that were received more often than they can have been stored.
     pub duplicated: Vec<String>,
-    /// Accepted after another one of its key, and received before that.
+    /// Values that were received before an earlier accepted value with the same key.
     pub out_of_order: Vec<String>,
-    /// Received, and never sent.
+    /// Values that were received but never sent.
     pub never_sent: Vec<String>,
 }
 
-/// What is known of a value.
+/// The sends and deliveries of one value.
 #[derive(Default)]
 struct MessageHistory {
     key: String,
-    /// Tries that may have stored it.
+    /// Number of send attempts that may have stored the message.
     max_copies: usize,
-    /// Its place among all that were accepted.
+    /// Position of the message in the sequence of accepted sends.
     accept_order: Option<usize>,
-    /// Its first place among all that were received.
+    /// Position of the message's first delivery in the sequence of all deliveries.
     receive_order: Option<usize>,
     deliveries: usize,
 }
 
 impl DeliveryReport {
-    /// Reads a history from its begin to its end.
+    /// Builds the report from a complete history.
     pub fn from_history<'a>(lines: impl Iterator<Item = HistoryLine<'a>>) -> DeliveryReport {
         let mut report = DeliveryReport::default();
         let mut messages: HashMap<String, MessageHistory> = HashMap::new();
@@ -93,7 +94,7 @@ impl DeliveryReport {
         }
     }
 
-    /// Panics unless every promise was kept.
+    /// Panics if any delivery guarantee was violated.
     pub fn assert_clean(&self) {
         let violations = [&self.lost, &self.duplicated, &self.out_of_order, &self.never_sent];
         assert!(violations.iter().all(|values| values.is_empty()), "{self:#?}");
@@ -112,7 +113,8 @@ mod tests {
         HistoryLine::Received { value, key: "k" }
     }
 
-    /// 1, 2 and 3 are accepted, 2 at the second try; then these are received.
+    /// Returns the report for a history in which 1, 2 and 3 are accepted (2 on the second attempt) and then `values`
+    /// are received.
     fn report(values: &[&str]) -> DeliveryReport {
         let attempts = [
             ("1", SendOutcome::Success),
@@ -130,7 +132,7 @@ mod tests {
         assert_eq!(report(&["1", "2", "3"]), clean);
         let redelivered = DeliveryReport { received: 4, redelivered: 1, ..clean };
         assert_eq!(report(&["1", "2", "2", "3"]), redelivered);
-        assert_eq!(report(&["1", "2", "3", "2"]), redelivered, "an old try that was stored late");
+        assert_eq!(report(&["1", "2", "3", "2"]), redelivered, "an earlier attempt may be stored late");
     }
 
     #[test]
@@ -153,7 +155,7 @@ mod tests {
         assert_eq!(
             DeliveryReport::from_history(sent("1", SendOutcome::Unknown).into_iter()),
             DeliveryReport::default(),
-            "nobody knows"
+            "a send with an unknown outcome need not be delivered"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Three members of a DLedger group, each in a container and on a host of its own, and their NameServer on the host of the test.
+//! A DLedger group of three members, each in its own container on its own host. The NameServer runs on the test's host.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,15 +13,15 @@ use crate::support::{self, Outcome, Peer, broker_table, free_port, until};
 
 pub const MEMBERS: usize = 3;
 
-/// A follower that is no more behind than this takes part in every commit.
+/// A follower that lags by less than this counts as caught up and takes part in every commit.
 const MAX_LAG_BYTES: i64 = 256 << 10;
 
-/// Where a member is.
+/// The host, ports and directory of a member.
 struct MemberSpec {
     host: NetworkHost,
-    /// For clients; the members speak to each other one above.
+    /// The port for clients. Members communicate with each other on the next higher port.
     port: u16,
-    /// Of its metrics.
+    /// The HTTP port that serves `/metrics`.
     metrics_port: u16,
     dir: PathBuf,
 }
@@ -34,12 +34,12 @@ pub struct Group {
 }
 
 impl Group {
-    /// The host of a member.
+    /// Returns the host of a member.
     pub fn host(member: usize) -> Host {
         Host(member + 1)
     }
 
-    /// Starts all. `prepare` is given the folder of each member before.
+    /// Starts the NameServer and all members. `prepare` is called with each member's store directory before it starts.
     pub fn start(network: &Network, prepare: impl Fn(&Path) -> Outcome<()>) -> Outcome<Group> {
         let dir = tempfile::tempdir()?;
         let path = dir.path();
@@ -65,7 +65,7 @@ impl Group {
         Ok(Group { members, specs, name_server, _dir: dir })
     }
 
-    /// Where a member has its files.
+    /// Returns the store directory of a member.
     pub fn dir(&self, member: usize) -> &Path {
         &self.specs[member].dir
     }
@@ -74,10 +74,11 @@ impl Group {
         self.members.iter().map(|member| member.address[0].clone()).collect()
     }
 
-    /// Waits until nothing is left of a fault: one leads, the others have its log, and all containers speak to each other. Says who leads.
+    /// Waits until the group has recovered: there is one leader, the followers have caught up, and all containers are
+    /// connected to each other. Returns the leader's index.
     pub async fn wait_until_healthy(&self, leader_watcher: &LeaderWatcher) -> usize {
         let peer = Peer::new();
-        until("the group is whole", || async {
+        until("the group is healthy", || async {
             let is_healthy = async {
                 let status = peer.ha_status(&leader_watcher.addresses[leader_watcher.leader().await]).await?;
                 let caught_up = status.ha_connection_info.iter().filter(|link| link.diff < MAX_LAG_BYTES).count();
@@ -96,14 +97,14 @@ impl Group {
         leader_watcher.leader().await
     }
 
-    /// Waits until all logs are the same, byte for byte.
+    /// Waits until all commit logs are identical, byte for byte.
     pub async fn wait_for_equal_logs(&self) {
         for other in &self.members[1..] {
             member::wait_for_equal_logs(&self.members[0], other).await;
         }
     }
 
-    /// Stops all in order.
+    /// Shuts all processes down gracefully.
     pub fn stop(mut self) -> Outcome<()> {
         for member in &mut self.members {
             member.stop()?;
@@ -133,7 +134,7 @@ fn broker_config(specs: &[MemberSpec], member: usize) -> String {
     )
 }
 
-/// None of them serves before it has a leader.
+/// Starts the members concurrently, because none of them finishes starting until a leader is elected.
 fn start_together(members: &mut [Member]) -> Outcome<()> {
     std::thread::scope(|scope| {
         let start = |member: &mut Member| member.start().map_err(|error| error.to_string());

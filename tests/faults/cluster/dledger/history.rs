@@ -1,5 +1,5 @@
-//! What clients did and what was done to the group, as OpenChaos writes it down (openmessaging/openchaos, package `recorder`): its
-//! checkers can read the file too.
+//! History file of client operations and injected faults. It uses the OpenChaos format (openmessaging/openchaos,
+//! package `recorder`), so the OpenChaos checkers can read it too.
 //!
 //! ```text
 //! client  enqueue          REQUEST    value      shardingKey  time         extra
@@ -7,8 +7,9 @@
 //! fault   name             start|end  time
 //! ```
 //!
-//! Tabs between the fields, times in milliseconds. A try is an operation: a message that is sent again has the same value again. `SUCCESS` is SEND_OK
-//! and nothing less, `FAILURE` means that nothing left the client, `UNKNOWN_CODE` all the rest.
+//! Fields are separated by tabs, and times are in milliseconds. Each send attempt is one operation, and a retry repeats
+//! the same value. `SUCCESS` means SEND_OK only, `FAILURE` means that the request never left the client, and `UNKNOWN`
+//! covers all other outcomes.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 
 use crate::support::{DEADLINE, Outcome};
 
-/// What became of an operation.
+/// The outcome of a send attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendOutcome {
     Success,
@@ -28,21 +29,21 @@ pub enum SendOutcome {
     Unknown,
 }
 
-/// A line as its readers need it.
+/// A parsed history line, reduced to the fields that the checks need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistoryLine<'a> {
-    /// A message is to be sent.
+    /// A send attempt started.
     SendRequested { value: &'a str },
-    /// What became of it.
+    /// A send attempt ended.
     SendCompleted { value: &'a str, key: &'a str, outcome: SendOutcome, at: i64 },
-    /// A consumer has it.
+    /// A consumer received a message.
     Received { value: &'a str, key: &'a str },
-    /// Something is done to the group, or undone.
+    /// A fault started or ended.
     Fault { name: &'a str, is_start: bool, at: i64 },
 }
 
 impl<'a> HistoryLine<'a> {
-    /// `None` for a line that is not of this format.
+    /// Parses a line. Returns `None` if it is not in the history format.
     pub fn parse(line: &'a str) -> Option<HistoryLine<'a>> {
         let fields: Vec<&str> = line.split('\t').collect();
         match fields[..] {
@@ -69,7 +70,7 @@ impl<'a> HistoryLine<'a> {
 #[derive(Clone, Copy, Debug, Default)]
 struct AcceptedSends {
     count: usize,
-    /// When the youngest of them began.
+    /// Start time of the most recently started send that was accepted.
     latest_start: i64,
 }
 
@@ -81,7 +82,7 @@ pub struct History {
 }
 
 impl History {
-    /// A new file in `folder`, named as OpenChaos names its own.
+    /// Creates a history file in `dir`, named according to the OpenChaos convention.
     pub fn create(dir: &Path, name: &str) -> Outcome<History> {
         let date = chrono::Local::now().format("%Y-%m-%d-%H-%M-%S");
         let path = dir.join(format!("{date}-{name}-chaos-history-file"));
@@ -89,12 +90,12 @@ impl History {
         Ok(History { file, path, accepted: watch::Sender::new(AcceptedSends::default()) })
     }
 
-    /// A message is about to be sent; returns when.
+    /// Records the start of a send attempt and returns its timestamp.
     pub fn record_request(&self, client: usize, value: usize, key: &str) -> i64 {
         self.write(|at| format!("{client}\tenqueue\tREQUEST\t{value}\t{key}\t{at}\tnull"))
     }
 
-    /// What became of it.
+    /// Records the outcome of a send attempt.
     pub fn record_outcome(
         &self,
         client: usize,
@@ -120,19 +121,20 @@ impl History {
         }
     }
 
-    /// A consumer has a message that was sent at that time.
+    /// Records that a consumer received a message that was sent at `sent_at`.
     pub fn record_received(&self, client: usize, value: &str, key: &str, sent_at: i64) {
         self.write(|at| {
             format!("{client}\tdequeue\tRESPONSE\tSUCCESS\t{value}\t{key}\t{at}\t0\tnull\t{}", at - sent_at)
         });
     }
 
-    /// Something is done to the group, or undone; returns when.
+    /// Records the start or end of a fault and returns its timestamp.
     pub fn record_fault(&self, name: &str, phase: &str) -> i64 {
         self.write(|at| format!("fault\t{name}\t{phase}\t{at}"))
     }
 
-    /// Waits until so many more sends were accepted. Each has its own deadline: lost packets and slow syncs leave few a second.
+    /// Waits until `more` additional sends are accepted. Each send has its own deadline, because packet loss and slow
+    /// fsyncs can reduce throughput to a few sends per second.
     pub async fn wait_for_accepted(&self, more: usize) {
         let before = self.accepted.borrow().count;
         for wanted in before + 1..=before + more {
@@ -140,7 +142,7 @@ impl History {
         }
     }
 
-    /// Waits until a send was accepted that began later than that.
+    /// Waits until a send that started after `time` is accepted.
     pub async fn wait_for_accepted_after(&self, time: i64) {
         self.wait_until("a send is accepted again", |accepted| accepted.latest_start > time).await;
     }
@@ -148,16 +150,16 @@ impl History {
     async fn wait_until(&self, description: &str, condition: impl Fn(&AcceptedSends) -> bool) {
         let mut accepted = self.accepted.subscribe();
         let reached = tokio::time::timeout(DEADLINE, accepted.wait_for(condition)).await;
-        assert!(reached.is_ok(), "still not: {description}");
+        assert!(reached.is_ok(), "timed out waiting for: {description}");
     }
 
-    /// Everything is in the file, which is there.
+    /// Flushes the history file and returns its path.
     pub fn finish(&self) -> Outcome<&Path> {
         self.file.lock().unwrap().flush()?;
         Ok(&self.path)
     }
 
-    /// Lines are in the order of their times.
+    /// Appends a line and returns its timestamp. The time is read under the lock, so lines are in chronological order.
     fn write(&self, line: impl FnOnce(i64) -> String) -> i64 {
         let mut file = self.file.lock().unwrap();
         let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;

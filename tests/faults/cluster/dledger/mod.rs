@@ -1,15 +1,20 @@
-//! Faults of a DLedger group under load: no SEND_OK is lost, what one producer sends stays in its order, and how long nobody takes messages.
+//! Fault tests of a DLedger group under load. They verify that no message acknowledged with SEND_OK is lost and that
+//! each producer's messages stay in order, and they measure how long sends are unavailable.
 //!
 //! ```text
 //! NameServer, producers, consumer        n0                n1                n2
 //!        Host::TEST -------------------- Host(1) --------- Host(2) --------- Host(3)
 //!
-//! load -> fault, until messages are taken again -> undone -> the group is whole -> next fault ...
-//!   -> history --Verdict--> lost, doubled, disordered, invented        history --Pauses--> the table of docs/benchmarks/features.md
+//! load -> fault, until sends are accepted again -> undo the fault -> the group is healthy -> next fault ...
+//!   -> history --DeliveryReport--> lost, duplicated, out of order, never sent
+//!   -> history --Pauses--> the table in docs/benchmarks/features.md
 //! ```
 //!
-//! `FAULTS=50` makes so many of each kind instead of one, `FAULTS_ONLY=leader-kill,loss` only those, `FAULTS_HISTORY=folder` keeps the histories
-//! there, `FAULTS_LOG=info` shows what the processes say; `CRASH_SEED` repeats a run's draws.
+//! - `FAULTS=50` injects 50 faults of each kind instead of one.
+//! - `FAULTS_ONLY=leader-kill,loss` injects only the listed kinds.
+//! - `FAULTS_HISTORY=<directory>` keeps the history files in that directory.
+//! - `FAULTS_LOG=info` sets the log level of the processes.
+//! - `CRASH_SEED` repeats the random choices of an earlier run.
 
 pub mod clients;
 mod delivery_report;
@@ -40,21 +45,21 @@ use pauses::Pauses;
 enum Fault {
     LeaderKilled,
     FollowerKilled,
-    /// SIGSTOP, and SIGCONT.
+    /// The leader is paused with SIGSTOP and later resumed with SIGCONT.
     LeaderSuspended,
-    /// From the other members; clients and NameServer still reach it.
+    /// The leader is cut off from the other members. Clients and the NameServer can still reach it.
     LeaderPartitioned,
-    /// From everybody, as if its host were gone.
+    /// The leader is cut off from all other hosts, as if its host had failed.
     LeaderIsolated,
-    /// Nothing it sends reaches the other members.
+    /// Packets from the leader to the other members are dropped.
     LeaderOutboundBlocked,
-    /// Nothing the other members send reaches it.
+    /// Packets from the other members to the leader are dropped.
     LeaderInboundBlocked,
-    /// Between all members.
+    /// Packets between all members are dropped at random.
     PacketLoss,
-    /// Between all members.
+    /// Packets between all members are delayed.
     PacketDelay,
-    /// Somebody else fills the leader's.
+    /// An unrelated file fills the leader's disk.
     DiskFull,
 }
 
@@ -71,7 +76,7 @@ const PROCESS_AND_NETWORK_FAULTS: [Fault; 9] = [
 ];
 
 impl Fault {
-    /// In histories. Where OpenChaos has this fault the name is its own.
+    /// Returns the fault's name in history files. Faults that OpenChaos also has use the OpenChaos name.
     fn name(self) -> &'static str {
         match self {
             Fault::LeaderKilled => "leader-kill",
@@ -87,7 +92,7 @@ impl Fault {
         }
     }
 
-    /// Whether another one must lead.
+    /// Returns whether the fault must cause a change of leader.
     fn forces_election(self) -> bool {
         !matches!(self, Fault::FollowerKilled | Fault::PacketLoss | Fault::PacketDelay)
     }
@@ -127,7 +132,7 @@ fn faults_under_load(kinds: &[Fault], prepare: impl Fn(&Path) -> Outcome<()>) ->
     })
 }
 
-/// As many of each kind as the environment wants, in an order of their own.
+/// Returns the faults to inject, in random order. `FAULTS` sets the count per kind and `FAULTS_ONLY` selects the kinds.
 pub fn plan<F: Copy>(
     kinds: &[F],
     name_of: fn(F) -> &'static str,
@@ -161,10 +166,10 @@ impl Scenario {
         self.inject(fault, leader, follower)?;
         if fault.forces_election() {
             let elected = tokio::time::timeout(DEADLINE, self.leader_watcher.wait_for_leader_change(leader)).await;
-            assert!(elected.is_ok(), "{fault:?}: nobody leads but n{leader}");
+            assert!(elected.is_ok(), "{fault:?}: no new leader was elected to replace n{leader}");
         }
         self.history.wait_for_accepted_after(started_at).await;
-        // So many that a way that loses one packet of twenty has lost some.
+        // Wait for enough sends that even a link with only 5% packet loss has dropped some packets.
         self.history.wait_for_accepted(self.rng.between(100, 600)).await;
         self.undo(fault, leader, follower)?;
         let ended = self.history.record_fault(fault.name(), "end");
@@ -199,7 +204,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// Changes the ways from a member to the others, and back.
+    /// Sets the condition of the links from `member` to the other members and of the links back.
     fn set_links(&self, member: usize, to_others: LinkCondition, from_others: LinkCondition) {
         for other in (0..MEMBERS).filter(|other| *other != member) {
             self.network.set_link(Group::host(member), Group::host(other), to_others);
@@ -213,7 +218,7 @@ impl Scenario {
             Fault::FollowerKilled => block_in_place(|| self.group.members[follower].start())?,
             Fault::LeaderSuspended => self.group.members[leader].resume()?,
             Fault::DiskFull => std::fs::remove_file(self.group.dir(leader).join(FILLER_FILE))?,
-            _ => assert!(self.network.heal() > 0, "{fault:?} harmed no packet"),
+            _ => assert!(self.network.heal() > 0, "{fault:?} did not drop or delay any packet"),
         }
         Ok(())
     }
@@ -227,13 +232,13 @@ impl Scenario {
     }
 }
 
-/// Shows the pauses of a history that has ended, in which every promise must have been kept.
+/// Prints the report of a finished history and asserts that no delivery guarantee was violated.
 pub fn assert_history_clean(history: &History) -> Outcome<()> {
     report_history(history)?.assert_clean();
     Ok(())
 }
 
-/// The same whatever was lost.
+/// Prints and returns the report of a finished history, without failing on violations.
 pub fn report_history(history: &History) -> Outcome<DeliveryReport> {
     let path = history.finish()?;
     let lines = BufReader::new(File::open(path)?).lines().collect::<Result<Vec<String>, _>>()?;
@@ -244,7 +249,7 @@ pub fn report_history(history: &History) -> Outcome<DeliveryReport> {
     Ok(report)
 }
 
-/// What a table of times must be read with.
+/// Describes the date, revision, build, CPU and load, which a reader needs to interpret the measured times.
 fn describe_environment() -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let processors = read("/proc/cpuinfo");
@@ -253,7 +258,8 @@ fn describe_environment() -> String {
     let revision = std::process::Command::new("git").args(["rev-parse", "--short", "HEAD"]).output();
     let revision = revision.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default();
     format!(
-        "{}, revision {revision}, {} build, {count} cores of {}, load of the last 1, 5 and 15 minutes {}, milliseconds:",
+        "{}, revision {revision}, {} build, {count} cores of {}, load of the last 1, 5 and 15 minutes {}, \
+         milliseconds:",
         chrono::Local::now().format("%Y-%m-%d"),
         if cfg!(debug_assertions) { "debug" } else { "release" },
         model.trim_start_matches([' ', '\t', ':']),
@@ -261,7 +267,7 @@ fn describe_environment() -> String {
     )
 }
 
-/// A file that takes what is left of a disk.
+/// Name of the file that takes up the remaining disk space.
 const FILLER_FILE: &str = "filler";
 
 fn fill_disk(dir: &Path) -> Outcome<()> {

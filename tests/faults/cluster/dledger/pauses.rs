@@ -1,4 +1,4 @@
-//! For how long a history has no accepted send: after a fault began, and after it was undone.
+//! Send outages in a history: the longest times without an accepted send during each fault and after it.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Formatter, Result};
@@ -8,9 +8,10 @@ use super::history::{HistoryLine, SendOutcome};
 /// Longest times without an accepted send, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pause {
-    /// Since the fault began; where it stops all sends, that is the time to the next accepted one.
+    /// Longest pause that began during the fault. If the fault stops all sends, this is the time until the next
+    /// accepted send.
     pub during: i64,
-    /// From its end to the begin of the next one: whoever comes back must not disturb.
+    /// Longest pause between the end of the fault and the next fault. A rejoining member must not disrupt sends.
     pub after: i64,
 }
 
@@ -18,7 +19,7 @@ pub struct Pause {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Pauses(BTreeMap<String, Vec<Pause>>);
 
-/// A fault that is being read.
+/// The latest fault seen while scanning a history.
 struct CurrentFault {
     name: String,
     started_at: i64,
@@ -27,7 +28,8 @@ struct CurrentFault {
 }
 
 impl CurrentFault {
-    /// Nothing was accepted between these two times. A pause that began while the fault was there is its own.
+    /// Records that no send was accepted between `from` and `to`. A gap that began before the fault ended counts as
+    /// `during`.
     fn record_gap(&mut self, from: i64, to: i64) {
         let from = from.max(self.started_at);
         let longest = match self.ended_at {
@@ -39,7 +41,7 @@ impl CurrentFault {
 }
 
 impl Pauses {
-    /// Reads a history from its begin to its end.
+    /// Computes the pauses from a complete history.
     pub fn from_history<'a>(lines: impl Iterator<Item = HistoryLine<'a>>) -> Pauses {
         let (mut pauses, mut current, mut last_accepted) = (Pauses::default(), None::<CurrentFault>, 0);
         for line in lines {
@@ -80,11 +82,12 @@ impl Pauses {
     }
 }
 
-/// Milliseconds of a block of the drawing.
+/// Width of one histogram bucket, in milliseconds.
 const BUCKET_MILLIS: i64 = 250;
 const BUCKETS: usize = 16;
 
-/// A table in Markdown. The drawing has a block for each quarter of a second up to four; the last one has everything above, too.
+/// Formats a Markdown table. The histogram has one bar per 250 ms up to 4 s, and the last bar includes all longer
+/// pauses.
 impl Display for Pauses {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> Result {
         writeln!(formatter, "| fault | faults | p50 | p90 | p99 | longest | 0 to 4 s | longest after it |")?;
@@ -101,7 +104,7 @@ impl Display for Pauses {
     }
 }
 
-/// The nearest rank: of fifty values the 99th percentile is the greatest.
+/// Returns the nearest-rank percentile. For example, the 99th percentile of 50 values is the maximum.
 fn percentile(sorted: &[i64], percent: usize) -> i64 {
     let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted.get(rank - 1).copied().unwrap_or_default()

@@ -1,4 +1,5 @@
-//! Rust's stock gRPC client, driven by lines: ../../client.rs says which.
+//! Test driver for the stock Rust gRPC client. It reads commands from stdin in the line protocol that `../../client.rs`
+//! describes.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -11,7 +12,7 @@ use rocketmq::model::message::{MessageBuilder, MessageView};
 use rocketmq::model::transaction::{Transaction, TransactionResolution};
 use rocketmq::{Producer, SimpleConsumer};
 
-type Ask<'a> = HashMap<&'a str, &'a str>;
+type Arguments<'a> = HashMap<&'a str, &'a str>;
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 type Table<T> = Mutex<HashMap<String, Arc<T>>>;
 
@@ -48,16 +49,16 @@ fn show(number: &str, message: &MessageView) {
     );
 }
 
-fn options(ask: &Ask) -> ClientOption {
+fn options(args: &Arguments) -> ClientOption {
     let mut options = ClientOption::default();
-    options.set_access_url(ask["endpoint"]);
+    options.set_access_url(args["endpoint"]);
     options.set_timeout(Duration::from_secs(30));
     options
 }
 
-async fn producer(number: String, ask: &Ask<'_>) -> Outcome<Producer> {
+async fn producer(number: String, args: &Arguments<'_>) -> Outcome<Producer> {
     let mut option = ProducerOption::default();
-    option.set_topics(vec![ask["topic"]]);
+    option.set_topics(vec![args["topic"]]);
     let checker = Box::new(move |_, message: MessageView| {
         show(&number, &message);
         match message.body().starts_with(b"commit") {
@@ -65,27 +66,27 @@ async fn producer(number: String, ask: &Ask<'_>) -> Outcome<Producer> {
             false => TransactionResolution::ROLLBACK,
         }
     });
-    let mut producer = Producer::new_transaction_producer(option, options(ask), checker)?;
+    let mut producer = Producer::new_transaction_producer(option, options(args), checker)?;
     producer.start().await?;
     Ok(producer)
 }
 
-async fn consumer(ask: &Ask<'_>) -> Outcome<(SimpleConsumer, FilterExpression)> {
+async fn consumer(args: &Arguments<'_>) -> Outcome<(SimpleConsumer, FilterExpression)> {
     let mut option = SimpleConsumerOption::default();
-    option.set_consumer_group(ask["group"]);
-    option.set_topics(vec![ask["topic"]]);
-    let mut consumer = SimpleConsumer::new(option, options(ask))?;
+    option.set_consumer_group(args["group"]);
+    option.set_topics(vec![args["topic"]]);
+    let mut consumer = SimpleConsumer::new(option, options(args))?;
     consumer.start().await?;
-    let filter = match ask.get("sql") {
+    let filter = match args.get("sql") {
         Some(sql) => FilterExpression::new(FilterType::Sql, *sql),
-        None => FilterExpression::new(FilterType::Tag, *ask.get("tags").unwrap_or(&"*")),
+        None => FilterExpression::new(FilterType::Tag, *args.get("tags").unwrap_or(&"*")),
     };
     Ok((consumer, filter))
 }
 
-async fn send(producer: &Producer, ask: &Ask<'_>) -> Outcome<String> {
-    let mut message = MessageBuilder::builder().set_topic(ask["topic"]).set_body(ask["body"].into());
-    for (&key, &value) in ask {
+async fn send(producer: &Producer, args: &Arguments<'_>) -> Outcome<String> {
+    let mut message = MessageBuilder::builder().set_topic(args["topic"]).set_body(args["body"].into());
+    for (&key, &value) in args {
         message = match key {
             "tag" => message.set_tag(value),
             "key" => message.set_keys(vec![value]),
@@ -96,7 +97,7 @@ async fn send(producer: &Producer, ask: &Ask<'_>) -> Outcome<String> {
             _ => message,
         };
     }
-    let Some(&resolution) = ask.get("transaction") else {
+    let Some(&resolution) = args.get("transaction") else {
         return Ok(producer.send(message.build()?).await?.message_id().to_owned());
     };
     let transaction = producer.send_transaction_message(message.build()?).await?;
@@ -109,26 +110,26 @@ async fn send(producer: &Producer, ask: &Ask<'_>) -> Outcome<String> {
     Ok(id)
 }
 
-/// Returns the id of a message that was sent.
-async fn carry_out(clients: &Clients, number: &str, verb: &str, ask: &Ask<'_>) -> Outcome<String> {
+/// Executes one command. Returns the message id for `send`, and an empty string for other commands.
+async fn execute(clients: &Clients, number: &str, verb: &str, args: &Arguments<'_>) -> Outcome<String> {
     let Clients { producers, consumers, received } = clients;
-    let client = *ask.get("client").unwrap_or(&number);
+    let client = *args.get("client").unwrap_or(&number);
     match verb {
-        "producer" => put(producers, client, producer(number.to_owned(), ask).await?),
-        "simple" => put(consumers, client, consumer(ask).await?),
-        "send" => return send(&get(producers, client), ask).await,
+        "producer" => put(producers, client, producer(number.to_owned(), args).await?),
+        "simple" => put(consumers, client, consumer(args).await?),
+        "send" => return send(&get(producers, client), args).await,
         "receive" => {
             let (consumer, filter) = &*get(consumers, client);
-            let invisible = Duration::from_secs(ask["invisible"].parse()?);
-            for message in consumer.receive_with(ask["topic"], filter, 32, invisible).await? {
+            let invisible = Duration::from_secs(args["invisible"].parse()?);
+            for message in consumer.receive_with(args["topic"], filter, 32, invisible).await? {
                 show(number, &message);
                 put(received, &[client, message.message_id()].concat(), message);
             }
         }
-        "ack" => get(consumers, client).0.ack(&*get(received, &[client, ask["id"]].concat())).await?,
+        "ack" => get(consumers, client).0.ack(&*get(received, &[client, args["id"]].concat())).await?,
         "close" => match take(producers, client) {
             Some(producer) => producer.shutdown().await?,
-            None => take(consumers, client).ok_or("it is in use")?.0.shutdown().await?,
+            None => take(consumers, client).ok_or("the client is unknown or still in use")?.0.shutdown().await?,
         },
         _ => return Err(format!("unknown verb {verb}").into()),
     }
@@ -142,8 +143,8 @@ async fn main() {
         let clients = Arc::clone(&clients);
         tokio::spawn(async move {
             let words: Vec<&str> = line.split('\t').collect();
-            let ask = words.iter().filter_map(|word| word.split_once('=')).collect();
-            match carry_out(&clients, words[0], words[1], &ask).await {
+            let args = words.iter().filter_map(|word| word.split_once('=')).collect();
+            match execute(&clients, words[0], words[1], &args).await {
                 Ok(id) => println!("{}\tok\tid={id}", words[0]),
                 Err(error) => println!("{}\terror\ttext={}", words[0], error.to_string().replace('\n', " ")),
             }
