@@ -3,5 +3,6 @@
 mod repo {
     pub mod broker_features;
     pub mod documentation;
+    pub mod generated_docs;
     pub mod source_rules;
 }

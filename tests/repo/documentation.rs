@@ -1,5 +1,5 @@
 //! Checks that everything the documentation mentions exists: files, link targets, configuration keys, metrics, commands
-//! and their flags, tests and environment variables.
+//! and their flags, tests, environment variables and log lines. Also checks that the configuration examples are valid.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -12,8 +12,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use mqcontainer::config;
 use mqcontainer::observe::catalogue;
+
+use super::source_rules::sources;
 
 struct Document {
     path: PathBuf,
@@ -24,7 +28,8 @@ fn documents() -> Vec<Document> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let docs = source_files().into_iter().filter(|file| file.starts_with("docs/")).map(|file| root.join(file));
     let paths = docs.filter(|path| path.extension().is_some_and(|end| end == "md"));
-    let all = paths.chain(["README.md", "ARCHITECTURE.md"].map(|name| root.join(name)));
+    let top_level = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md"];
+    let all = paths.chain(top_level.map(|name| root.join(name)));
     all.map(|path| Document { text: fs::read_to_string(&path).unwrap(), path }).collect()
 }
 
@@ -199,10 +204,10 @@ fn referenced_source_paths_exist() {
 }
 
 /// Returns the output of `mqcontainer COMMAND --help`, or `None` if there is no such subcommand. An empty `command`
-/// gives the top-level help.
-fn help(command: &[&str]) -> Option<String> {
+/// gives the top-level help. The environment is cleared, because variables can turn on colours.
+pub(crate) fn help(command: &[&str]) -> Option<String> {
     let mut program = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    let output = program.args(command).arg("--help").output().unwrap();
+    let output = program.args(command).arg("--help").env_clear().output().unwrap();
     output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
 }
 
@@ -310,4 +315,66 @@ fn commands_exist() {
     ] {
         assert!(checker.command_error(invalid_command).is_some(), "{invalid_command}");
     }
+}
+
+/// Creates the files that the examples expect the reader to have, at their documented paths below `root`.
+fn create_example_files(root: &Path) {
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let pem =
+        |label: &str, der: &[u8]| format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der));
+    for (name, contents) in [
+        ("etc/mq/fullchain.pem", pem("CERTIFICATE", generated.cert.der())),
+        ("etc/mq/key.pem", pem("PRIVATE KEY", &generated.signing_key.serialize_der())),
+        ("opt/rocketmq/conf/broker.conf", "brokerName=broker-a\nlistenPort=10911\n".to_owned()),
+    ] {
+        let path = root.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, contents).unwrap();
+    }
+}
+
+#[test]
+fn toml_examples_pass_check() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path();
+    create_example_files(root);
+    let check = |example: &str| {
+        // Move absolute paths into the temporary directory, so that the result does not depend on the machine's files.
+        fs::write(root.join("container.toml"), example.replace("\"/", &format!("\"{}/", root.display()))).unwrap();
+        let mut program = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+        program.args(["check", "-c", "container.toml"]).current_dir(root).env_clear().env("HOME", root);
+        program.output().unwrap()
+    };
+    let mut errors = Vec::new();
+    for document in documents() {
+        for example in code_blocks(&document.text, "toml") {
+            let output = check(example);
+            if !output.status.success() {
+                errors.push(format!("{}: {}", document.path.display(), String::from_utf8_lossy(&output.stderr)));
+            }
+        }
+    }
+    assert_eq!(errors, [""; 0]);
+    assert!(!check("[[broker]]\nlistenPort = \"none\"\n").status.success());
+}
+
+/// Each code span in the first column of the table must occur in the product's code, so that a search of the log for it
+/// can succeed.
+#[test]
+fn troubleshooting_log_lines_exist() {
+    let mut code = String::new();
+    for source in sources("src").iter().filter(|source| !source.is_test()) {
+        // A backslash at the end of a line continues a string literal after the next line's indentation.
+        code.extend(source.code.split("\\\n").map(str::trim_start));
+    }
+    let code = code.replace("\\\"", "\"");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operations/troubleshooting.md");
+    let page = fs::read_to_string(path).unwrap();
+    let (_, rest) = page.split_once("\n## By log line\n").expect("the page has no section on log lines");
+    let section = rest.lines().take_while(|line| !line.starts_with("## "));
+    let first_cells = section.filter_map(|line| line.strip_prefix('|')?.split('|').next());
+    let fragments: Vec<&str> = first_cells.flat_map(code_spans).collect();
+    assert!(!fragments.is_empty(), "the table lists no log lines");
+    let missing: Vec<&str> = fragments.into_iter().filter(|fragment| !code.contains(*fragment)).collect();
+    assert_eq!(missing, [""; 0]);
 }

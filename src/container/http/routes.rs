@@ -10,6 +10,7 @@ use crate::env::Env;
 use crate::observe::exposition::Format;
 use crate::observe::http::{self, Content, HttpRequest, HttpResponse, ResponseFuture};
 
+use super::reference::{self, Handler};
 use super::scrape::Scraper;
 use crate::cluster::registration::{NameServerStatus, Registrar};
 use crate::container::supervisor::Supervisor;
@@ -22,13 +23,6 @@ pub(crate) struct ContainerRoutes {
     env: Env,
     scrape: Scraper,
 }
-
-const INDEX: &str = "\
-/metrics  all metrics, for Prometheus
-/livez    200 while the process is running
-/readyz   200 when every broker is serving and has caught up; lists each broker's state (one broker: /readyz?broker=NAME)
-/brokers  the brokers as JSON
-";
 
 impl ContainerRoutes {
     pub(crate) fn new(supervisor: Supervisor, registrar: Registrar, env: &Env, scrape: Scraper) -> ContainerRoutes {
@@ -99,18 +93,18 @@ impl http::Routes for ContainerRoutes {
                 content_type: HttpResponse::TEXT,
                 body: body.to_owned().into(),
             };
-            match request.path {
-                "/" => Some(text(INDEX)),
-                "/livez" => Some(text("alive\n")),
-                "/readyz" => Some(self.readyz(http::query_parameter(request.query, "broker").as_deref())),
-                "/brokers" => Some(self.brokers()),
-                "/metrics" => {
+            let response = match reference::handler(request.path)? {
+                Handler::Index => text(&reference::index()),
+                Handler::Livez => text("alive\n"),
+                Handler::Readyz => self.readyz(http::query_parameter(request.query, "broker").as_deref()),
+                Handler::Brokers => self.brokers(),
+                Handler::Metrics => {
                     let (format, content_type) = negotiate_format(request.accept);
                     let body = Content::Chunks(Box::new(self.scrape.render(format).await));
-                    Some(HttpResponse { status: 200, content_type, body })
+                    HttpResponse { status: 200, content_type, body }
                 }
-                _ => None,
-            }
+            };
+            Some(response)
         })
     }
 }

@@ -1,0 +1,181 @@
+//! The table of HTTP routes. The router, the index page and docs/reference/http.md all follow it.
+
+use crate::container::Container;
+
+/// Identifies the handler of a route.
+#[derive(Clone, Copy)]
+pub(super) enum Handler {
+    Index,
+    Metrics,
+    Livez,
+    Readyz,
+    Brokers,
+}
+
+struct Route {
+    path: &'static str,
+    handler: Handler,
+    /// The description on the index page, or `None` if the route is not listed there.
+    summary: Option<&'static str>,
+    purpose: &'static str,
+    statuses: &'static [(u16, &'static str)],
+    format: &'static str,
+}
+
+const ROUTES: &[Route] = &[
+    Route {
+        path: "/",
+        handler: Handler::Index,
+        summary: None,
+        purpose: "Lists the other paths.",
+        statuses: &[(200, "Always.")],
+        format: "Plain text.",
+    },
+    Route {
+        path: "/metrics",
+        handler: Handler::Metrics,
+        summary: Some("all metrics, for Prometheus"),
+        purpose: "Returns the [metrics](metrics.md) of the process and all its brokers.",
+        statuses: &[(200, "Always.")],
+        format: "The Prometheus text format, or OpenMetrics if the `Accept` header lists it and ranks it at least as \
+                 high as plain text. The body is compressed if the client accepts gzip.",
+    },
+    Route {
+        path: "/livez",
+        handler: Handler::Livez,
+        summary: Some("200 while the process is running"),
+        purpose: "The liveness probe. It does not depend on the state of the brokers.",
+        statuses: &[(200, "The process is running.")],
+        format: "Plain text: `alive`.",
+    },
+    Route {
+        path: "/readyz",
+        handler: Handler::Readyz,
+        summary: Some(
+            "200 when every broker is serving and has caught up; lists each broker's state \
+             (one broker: /readyz?broker=NAME)",
+        ),
+        purpose: "The readiness probe. `/readyz?broker=NAME` checks only the brokers of one name, or one broker such \
+                  as `DefaultCluster_broker-a_1`, and ignores the Controller. NameServers and the Proxy do not affect \
+                  the status.",
+        statuses: &[
+            (200, "Every broker is serving, every replica has caught up, and any Controller in the process is ready."),
+            (404, "No broker matches the `broker` parameter."),
+            (503, "A broker or the Controller is not ready. The body gives the reason."),
+        ],
+        format: "Plain text, with one line for each broker, the Controller and each NameServer.",
+    },
+    Route {
+        path: "/brokers",
+        handler: Handler::Brokers,
+        summary: Some("the brokers as JSON"),
+        purpose: "Returns the state of each broker, and of the Controller if the process runs one.",
+        statuses: &[(200, "Always.")],
+        format: "A JSON object with the [fields below](#fields-of-brokers).",
+    },
+];
+
+/// The fields of the `/brokers` response and their meanings. A test compares them with the code that writes the JSON.
+const BROKERS_FIELDS: &[(&str, &str)] = &[
+    ("brokers", "One object for each broker in the process."),
+    ("brokers[].cluster", "The cluster name."),
+    ("brokers[].name", "The broker name."),
+    ("brokers[].id", "The broker id in the configuration."),
+    ("brokers[].role", "The configured `brokerRole`, or `CONTROLLED` in Controller mode."),
+    ("brokers[].address", "The host and port that are advertised to clients."),
+    ("brokers[].store", "The store directory."),
+    ("brokers[].state", "`starting`, `joining`, `serving`, `failed`, `stopping` or `stopped`."),
+    ("brokers[].detail", "Details of the state, such as the cause of a failure. May be empty."),
+    ("brokers[].restarts", "The number of restarts after a failure."),
+    ("brokers[].registered_at", "The addresses of the NameServers with which the broker is registered."),
+    ("brokers[].recovered_messages", "Messages re-read after an unclean shutdown. Only for a running broker."),
+    ("brokers[].start_ms", "The duration of the startup in milliseconds. Only for a running broker."),
+    ("brokers[].master", "The last known address of the master. Only for a configured slave."),
+    ("brokers[].master_ha", "The last known replication address of the master. Only for a configured slave."),
+    ("brokers[].copy", "The replication progress. Only for a running replica."),
+    ("brokers[].copy.of", "The source: the master's address, or the member name of the DLedger leader."),
+    ("brokers[].copy.end", "The offset at which the replica's commit log ends."),
+    ("brokers[].copy.bytes_behind", "The replication lag in bytes."),
+    ("brokers[].copy.caught_up", "Whether the replica has caught up."),
+    ("brokers[].dledger", "Only for a member of a DLedger group."),
+    ("brokers[].dledger.group", "The name of the group."),
+    ("brokers[].dledger.member", "The name of this member."),
+    ("brokers[].dledger.id_for_clients", "The broker id that clients see, which is 0 for the leader."),
+    ("brokers[].dledger.role", "`follower`, `pre-candidate`, `candidate` or `leader`. Only for a running member."),
+    ("brokers[].dledger.term", "The Raft term. Only for a running member."),
+    ("brokers[].dledger.leader", "The member name of the leader. Only for a running member."),
+    ("brokers[].dledger.committed", "The commit offset, which may be out of date. Only for a running member."),
+    ("brokers[].dledger.elections_won", "Elections won since the member started. Only for a running member."),
+    ("brokers[].controller", "Only for a running broker in Controller mode."),
+    ("brokers[].controller.replica", "The id that the Controller assigned to this replica."),
+    (
+        "brokers[].controller.role",
+        "`waiting`, `slave`, `learner`, `master`, or `fenced` (a master that rejects sends).",
+    ),
+    ("brokers[].controller.epoch", "The master epoch."),
+    ("brokers[].controller.master", "The replica id of the master."),
+    ("brokers[].controller.sync_state_set", "The ids of the replicas that can be elected."),
+    ("brokers[].controller.in_doubt", "Whether the replica may have lost messages and has not caught up since."),
+    ("brokers[].controller.leader", "The address of the Controller leader, as long as it responds."),
+    ("controller", "Only if the process runs a Controller."),
+    ("controller.group", "The name of the Controller group."),
+    ("controller.member", "The id of this Controller."),
+    ("controller.address", "The address of this Controller."),
+    ("controller.role", "`follower`, `pre-candidate`, `candidate` or `leader`."),
+    ("controller.term", "The Raft term."),
+    ("controller.leader", "The id of the Controller leader."),
+    ("controller.leader_address", "The address of the Controller leader."),
+    ("controller.brokers", "One object for each broker name that the Controller manages."),
+    ("controller.brokers[].cluster", "The cluster name."),
+    ("controller.brokers[].name", "The broker name."),
+    ("controller.brokers[].master", "The replica id of the master."),
+    ("controller.brokers[].master_address", "The address of the master."),
+    ("controller.brokers[].master_epoch", "The master epoch."),
+    ("controller.brokers[].sync_state_set", "The ids of the replicas that can be elected."),
+    ("controller.brokers[].alive", "The ids of the replicas that the Controller considers alive."),
+];
+
+const INTRODUCTION: &str = "\
+# HTTP endpoints
+
+A container serves these paths if its configuration has an `[http]` table. [Monitoring](../operations/monitoring.md)
+explains how to use them. The server accepts GET and HEAD. Other methods get status 405, and unknown paths get 404.
+
+This page is generated from the code by `UPDATE_DOCS=1 cargo test --test repo generated_docs`.
+";
+
+const FIELDS_INTRODUCTION: &str = "
+## Fields of `/brokers`
+
+A value that is not known, such as the leader during an election, is `null`.
+
+| Field | Meaning |
+|---|---|
+";
+
+/// Returns the handler of `path`, or `None` if there is no such route.
+pub(super) fn handler(path: &str) -> Option<Handler> {
+    ROUTES.iter().find(|route| route.path == path).map(|route| route.handler)
+}
+
+/// Returns the body of the index page.
+pub(super) fn index() -> String {
+    ROUTES.iter().filter_map(|route| route.summary.map(|summary| format!("{:<9} {summary}\n", route.path))).collect()
+}
+
+impl Container {
+    /// Returns the contents of docs/reference/http.md.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn http_reference() -> String {
+        let mut page = INTRODUCTION.to_owned();
+        for Route { path, purpose, statuses, format, .. } in ROUTES {
+            page.push_str(&format!("\n## `{path}`\n\n{purpose}\n\nResponse: {format}\n\n"));
+            page.push_str("| Status | When |\n|---|---|\n");
+            page.extend(statuses.iter().map(|(status, condition)| format!("| {status} | {condition} |\n")));
+        }
+        page.push_str(FIELDS_INTRODUCTION);
+        page.extend(BROKERS_FIELDS.iter().map(|(field, meaning)| format!("| `{field}` | {meaning} |\n")));
+        page
+    }
+}
