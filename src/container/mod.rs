@@ -6,7 +6,7 @@
 //! requests 902, 903, 25, 26 --> admin --> supervisor --> one lifecycle task per broker:
 //!                                           |            ports, store, request handling, registration, restart
 //!                                           |              |--> cluster::registration: NameServers
-//!                                           |              '--> dledger, cluster::members: DLedger groups
+//!                                           |              '--> dledger, cluster::dledger_transport: DLedger groups
 //!                                           '--> status --> http (/livez /readyz /brokers /metrics), startup banner
 //! ```
 //!

@@ -128,7 +128,7 @@ fn data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() ->
             }
         }
     });
-    assert!(native_node.logs().contains("what only this copy has is set aside"), "{}", native_node.logs());
+    assert!(native_node.logs().contains("quarantined the part that only this replica has"), "{}", native_node.logs());
     let epochs = |broker: &Broker| fs::read_to_string(broker.store.join("epochFileCheckpoint"));
     let before = epochs(&brokers[0])?;
     assert_eq!(epochs(&brokers[1])?, before);

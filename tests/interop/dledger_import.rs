@@ -79,7 +79,7 @@ fn write_java_stores(java: &Java, directory: &Path, manifest: &str, moved: &str)
     await_offsets(&roots, &names);
     let refused = import(&roots, &directory.join("too-early"));
     let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && printed.contains("its broker still runs"), "{refused:?}");
+    assert!(!refused.status.success() && printed.contains("its broker is still running"), "{refused:?}");
     servers.iter_mut().for_each(Server::kill);
     roots
 }

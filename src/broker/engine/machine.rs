@@ -264,7 +264,7 @@ impl Machine {
             store::Event::QuarantineFailed(error) => {
                 self.core.ha.mark_diverged(
                     &self.core.turn,
-                    format!("has diverged: cannot quarantine the log data that the master lacks: {error}"),
+                    format!("diverged: cannot quarantine the log data that the master lacks: {error}"),
                 );
                 self.rejected_frames += 1;
             }

@@ -472,8 +472,8 @@ mod tests {
         let complete = record(SEGMENT, 100);
         let next = complete.len() as i64 + START.0;
         let after_first = |bytes: &[u8]| [&complete, bytes].concat();
-        check_corruption(&after_first(&[0; 8]), next, "magic 0x00000000 is none of a record");
-        check_corruption(&after_first(&complete), next, "it is the record of position 1024");
+        check_corruption(&after_first(&[0; 8]), next, "magic 0x00000000 is not that of a record");
+        check_corruption(&after_first(&complete), next, "the record belongs at physical offset 1024");
         let mut flipped = complete.clone();
         flipped[100] ^= 1;
         let text = RecordError::BadCrc { stored: record_crc(&complete), computed: record_crc(&flipped) }.to_string();

@@ -22,15 +22,17 @@ async fn the_remark_names_the_config_line_that_makes_a_change_permanent() -> Out
     let temporary_hint = "only until the container's next start";
     check(peer.add_broker(&running.admin, &conf).await?, &["DefaultCluster_b_0 added", temporary_hint, &include]);
     check(peer.remove_broker(&running.admin, "b").await?, &["DefaultCluster_b_0 removed", "does not come back"]);
-    let table = format!("take the table [[broker]] away at {file}:{line}");
+    let table = format!("remove the table [[broker]] at {file}:{line}");
     check(peer.remove_broker(&running.admin, "a").await?, &["DefaultCluster_a_0 removed", temporary_hint, &table]);
 
     // The container's file has a different broker with the same name. The remark must not claim that the added one
     // survives a restart.
     let other = running.file("a.conf");
     std::fs::write(&other, java_conf("a", free_port(), &running.file("another")))?;
-    let replaced_hint =
-        format!("starts the one of {file}:{line} instead, with the messages in {}", running.file("a").display());
+    let replaced_hint = format!(
+        "starts the broker configured at {file}:{line} instead, with the messages in {}",
+        running.file("a").display()
+    );
     let fix_hint =
         format!("leave only the line include = \"{}\" in the table [[broker]] at {file}:{line}", other.display());
     check(peer.add_broker(&running.admin, &other).await?, &[temporary_hint, &replaced_hint, &fix_hint]);
@@ -58,7 +60,7 @@ async fn the_remark_reflects_the_current_config_file() -> Outcome<()> {
     let removed = remark(peer.remove_broker(&running.admin, "b").await?);
     assert!(removed.contains("brings it back with the messages it has now"), "{removed}");
     let added = remark(peer.add_broker(&running.admin, &conf).await?);
-    assert!(added.contains("it is there after the container's next start too"), "{added}");
+    assert!(added.contains("it is also started at the container's next start"), "{added}");
     running.stop().await;
     Ok(())
 }

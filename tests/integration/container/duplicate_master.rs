@@ -73,7 +73,7 @@ async fn a_duplicate_master_is_rejected_until_the_live_master_stops() -> Outcome
     let old = start_master_in(copy_store(moved.folder.path()).await?, second, &namesrv_container.namesrv).await?;
     let (status, body) = readyz(&old).await;
     assert!(status == 503 && body.contains("a_0 failed") && body.contains(&first_address), "{body}");
-    assert!(body.contains("take it out of its container's file"), "{body}");
+    assert!(body.contains("remove it from its container's configuration file"), "{body}");
     assert!(is_routed_to(&peer, &namesrv_container.namesrv, &first_address).await);
     assert!(peer.send(&second_address, "T", "to the wrong place").await.is_err());
     assert_eq!(readyz(&moved).await.0, 200);
@@ -134,7 +134,7 @@ async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_l
     assert_eq!(readyz(&moved).await.0, 200);
     until("the stale master is rejected", || async {
         let (status, body) = readyz(&old).await;
-        status == 503 && body.contains(&format!("{second_address} and has more in its log"))
+        status == 503 && body.contains(&format!("{second_address}, which has a longer commit log"))
     })
     .await;
     assert_eq!(peer.pull_all(&second_address, "T", 2).await?, ["before", "since"]);
@@ -166,7 +166,7 @@ async fn a_long_running_master_is_never_replaced_by_a_stale_duplicate() -> Outco
 
     let older = start_master_in(copy, second, &namesrv_container.namesrv).await?;
     let (_, body) = readyz(&older).await;
-    let expected_parts = [&*first_address, "has been running longer", "stop the other one first, copy its store"];
+    let expected_parts = [&*first_address, "has been running longer", "stop the other master first, copy its store"];
     assert!(expected_parts.iter().all(|words| body.contains(words)), "{body}");
     assert!(is_routed_to(&peer, &namesrv_container.namesrv, &first_address).await);
     let is_rejected = || {

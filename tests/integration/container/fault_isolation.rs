@@ -226,7 +226,7 @@ async fn a_hung_disk_does_not_block_brokers_on_other_disks() -> Outcome<()> {
         assert_eq!(peer.route(&running.namesrv, "TBW102").await?.len(), 4);
         until("/readyz reports the hung disk", || async {
             let line = ready_line(&running, "a").await;
-            line.is_ok_and(|(status, line)| status == 503 && line.contains("disk probably hangs"))
+            line.is_ok_and(|(status, line)| status == 503 && line.contains("disk is probably hung"))
         })
         .await;
         assert_eq!(ready_line(&running, "d").await?.1, "DefaultCluster_d_0 serving");

@@ -11,7 +11,7 @@ async fn endpoints_report_a_healthy_container() -> Outcome<()> {
     let (status, ready) = running.page("/readyz").await?;
     let namesrv = &running.namesrv;
     let expected = format!(
-        "DefaultCluster_a_0 serving\nDefaultCluster_b_0 serving\nNameServer {namesrv} answers, 2 brokers registered\n"
+        "DefaultCluster_a_0 serving\nDefaultCluster_b_0 serving\nNameServer {namesrv} reachable, 2 brokers registered\n"
     );
     assert_eq!((status, ready), (200, expected));
     let (status, brokers) = running.page("/brokers").await?;

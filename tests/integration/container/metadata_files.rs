@@ -146,7 +146,7 @@ async fn corrupt_metadata_is_recovered_or_startup_names_the_file() -> Outcome<()
     }
     // Unlike topics and groups, consumer offsets can be recovered only from their own file or its backup.
     store.check(2, empty, false, Err("consumerOffset.json cannot be read (it is empty)")).await?;
-    store.check(2, truncated, false, Err("consumerOffset.json cannot be read (it is no JSON")).await?;
+    store.check(2, truncated, false, Err("consumerOffset.json cannot be read (it is not valid JSON")).await?;
     for corrupt in [truncated, |_: &[u8]| None] {
         store.check(2, corrupt, true, Ok([true, true, false])).await?;
     }

@@ -86,7 +86,7 @@ async fn no_message_is_lost_when_brokers_are_added_moved_and_restarted() -> Outc
     let first = source_host.start().await?;
     application.wait_for_acks("added", 50).await;
     let (status, body) = first.page("/readyz").await?;
-    let duplicate_master_text = format!("a master already, which lives at 127.0.0.1:{port}");
+    let duplicate_master_text = format!("already has a live master at 127.0.0.1:{port}");
     assert!(status == 503 && body.contains("moves_0 failed") && body.contains(&duplicate_master_text), "{body}");
     application.wait_for_acks("moves", 50).await;
     application.finish().await;
@@ -140,6 +140,6 @@ async fn a_graceful_shutdown_does_not_warn_about_lost_leadership() -> Outcome<()
     until("the member is the leader", || async { peer.send(&leader, "T", "m").await.is_ok() }).await;
     assert!(child.stop()?.success());
     let warnings = fs::read_to_string(log)?;
-    assert!(!warnings.contains("leads no more"), "{warnings}");
+    assert!(!warnings.contains("stepped down as leader"), "{warnings}");
     Ok(())
 }

@@ -86,7 +86,7 @@ async fn a_slave_is_ready_when_caught_up_or_when_its_master_is_offline() -> Outc
     );
 
     peer.remove_broker(&running.admin, "a").await?;
-    let master_offline_line = format!("DefaultCluster_a_1 serving: its master 127.0.0.1:{master} is away\n");
+    let master_offline_line = format!("DefaultCluster_a_1 serving: its master 127.0.0.1:{master} is unreachable\n");
     until("/readyz reports that the slave is ready and its master is offline", || async {
         running.page("/readyz").await.is_ok_and(|(status, text)| status == 200 && text.contains(&master_offline_line))
     })

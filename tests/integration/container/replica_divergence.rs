@@ -170,8 +170,8 @@ async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_
     pair.remove_master().await?;
     fs::remove_dir_all(&pair.store)?;
     pair.add_master().await?;
-    pair.until_readyz(503, "a_1 serving: stands apart").await;
-    pair.until_readyz(503, "broker 1 copies nothing of this master").await;
+    pair.until_readyz(503, "a_1 serving: diverged").await;
+    pair.until_readyz(503, "broker 1 does not replicate from this master").await;
     let (_, body) = pair.running.page("/readyz").await?;
     assert_eq!(
         body.lines().filter(|line| line.contains("give-way")).count(),
@@ -212,7 +212,7 @@ async fn a_resync_requested_on_both_replicas_reports_how_to_restore_one() -> Out
     }
     assert_eq!(pair.peer.add_broker(&pair.running.admin, &conf).await?.code, 0);
     pair.add_master().await?;
-    pair.until_readyz(503, "it has nothing to copy. If both were told to give way").await;
+    pair.until_readyz(503, "the slave has no commit log to replicate. If give-way was created on both brokers").await;
 
     // Follow the advice in that message: restore the slave's quarantined store.
     pair.peer.remove_broker_id(&pair.running.admin, "a", 1).await?;
@@ -270,7 +270,7 @@ async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_o
     until("the master reports that its slave has diverged", || async {
         let (status, body) = pair.master_container().page("/readyz").await.unwrap();
         assert_eq!(status, 503, "{body}");
-        body.contains("broker 1 copies nothing of this master")
+        body.contains("broker 1 does not replicate from this master")
     })
     .await;
     pair.restart_master(async |_, dir| {

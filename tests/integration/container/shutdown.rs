@@ -98,7 +98,10 @@ async fn shutdown_times_out_on_a_hung_disk_and_stops_other_brokers_cleanly() -> 
     .await;
     let unsaved = stop.await?;
     faults.set_stuck(false);
-    assert!(matches!(&unsaved[..], [one] if one.starts_with("DefaultCluster_a_0: its disk has not")), "{unsaved:?}");
+    assert!(
+        matches!(&unsaved[..], [one] if one.starts_with("DefaultCluster_a_0: its disk did not finish")),
+        "{unsaved:?}"
+    );
     assert!(!dir.path().join("b/abort").exists());
     Ok(())
 }

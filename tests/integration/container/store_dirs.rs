@@ -65,7 +65,7 @@ async fn swapped_store_directories_are_rejected_without_data_loss() -> Outcome<(
     // commit log to match its master.
     let running = start_container(dir, &(broker_in("a", a, &dir_b) + &slave_in("b", b, &dir_a))).await?;
     let expected = format!(
-        "{} is the store of a (cluster DefaultCluster), and b (cluster DefaultCluster) was to open it: correct \
+        "{} is the store of a (cluster DefaultCluster), but b (cluster DefaultCluster) tried to open it: correct \
          storePathRootDir, or, if the broker has been given a new name, delete {} and start again",
         dir_a.display(),
         dir_a.join("owner").display()
@@ -225,8 +225,7 @@ async fn a_commit_log_on_an_unmounted_disk_is_reported_missing() -> Outcome<()> 
     fs::rename(&log, &unmounted)?;
     fs::create_dir(&log)?;
 
-    let expected =
-        format!("{} has no file of the commit log, but {}", log.display(), root.join("consumequeue").display());
+    let expected = format!("{} has no commit log files, but {}", log.display(), root.join("consumequeue").display());
     for role in ["", "brokerRole = \"SLAVE\"\nbrokerId = 1\n"] {
         let (passed, stderr) = run_check(dir.path(), &(table.clone() + role))?;
         assert!(!passed && stderr.contains(&expected), "{stderr}");

@@ -41,7 +41,7 @@ fn starts_its_own_brokers_and_writes_a_report() -> Outcome<()> {
     // An existing report is not overwritten, and the error is reported before anything is measured.
     let second_run = run()?.wait_with_output()?;
     let errors = String::from_utf8(second_run.stderr)?;
-    assert!(!second_run.status.success() && errors.contains("colocated.md is there"), "{errors}");
+    assert!(!second_run.status.success() && errors.contains("colocated.md already exists"), "{errors}");
     assert_eq!(std::fs::read_to_string(output.join("colocated.md"))?, report);
     Ok(())
 }

@@ -92,7 +92,7 @@ fn a_stalled_server_is_reported_with_open_requests_on_every_connection() -> Outc
     let names = json["brokers"].as_array().unwrap().iter().map(|broker| broker["name"].as_str().unwrap());
     assert_eq!(names.collect::<Vec<_>>(), ["b0", "b1"]);
     // On a busy machine, the first requests time out before the run ends.
-    let is_reported = ["\nopen at the end  ", "no answer in time"].iter().any(|phrase| table.contains(phrase));
+    let is_reported = ["\nin flight at the end ", "no answer in time"].iter().any(|phrase| table.contains(phrase));
     assert!(is_reported && table.contains("\nb1  "), "{table}");
     Ok(())
 }
@@ -145,7 +145,7 @@ fn invalid_arguments_produce_helpful_errors() -> Outcome<()> {
     check(&["send", "--broker", "nope"], "knows b0, b1");
     let send = ["send", "--warmup", "0s", "--messages", "10", "--topic", "only-there", "--broker", "b1"];
     assert!(bench(server.dir(), &send).output()?.status.success());
-    check(&["send", "--topic", "only-there", "--broker", "b0"], "these have: b1");
+    check(&["send", "--topic", "only-there", "--broker", "b0"], "brokers that have one: b1");
     check(&["send", "--topic", "only-there", "--broker", "nope"], "knows b0, b1");
     check(&["send", "--server-pid", ""], "is the server running");
     check(&["send", "--server-pid", "4294967295"], "--server-pid 4294967295");

@@ -139,7 +139,7 @@ async fn longer_log_wins_when_uptimes_are_similar() {
     assert_eq!(push.code, code::NOTIFY_MIN_BROKER_ID_CHANGE);
     let (is_stale, response) = register_both(master.address, stale.address, &harness, (0, 0)).await;
     let remark = response.remark.unwrap_or_default();
-    assert!(!is_stale && remark.contains("has more in its log than this one"), "{remark}");
+    assert!(!is_stale && remark.contains("has a longer commit log than this one"), "{remark}");
 }
 
 #[tokio::test]

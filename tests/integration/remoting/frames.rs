@@ -65,9 +65,9 @@ async fn frames_decode_at_any_split_point() {
     let bytes = encode_frames(&commands);
     for split_at in 1..bytes.len() {
         let mut peer = server.peer().await;
-        peer.send_bytes(&bytes[..split_at]).await;
         let reads_before = server.count(|c| &c.reads);
-        until("the first part is read", || server.count(|c| &c.reads) >= reads_before.min(1)).await;
+        peer.send_bytes(&bytes[..split_at]).await;
+        until("the first part is read", || server.count(|c| &c.reads) > reads_before).await;
         peer.send_bytes(&bytes[split_at..]).await;
         peer.expect_echo(1, b"first").await;
         peer.expect_echo(2, b"second").await;
@@ -150,7 +150,7 @@ async fn oversized_response_becomes_an_error() {
     peer.send_bytes(&encode_frames(&[blob(1, 17 << 20), request(ECHO, 2, b"still here")])).await;
     let response = peer.receive().await.unwrap();
     assert_eq!((response.opaque, response.code), (1, 1));
-    assert!(response.remark.unwrap().contains("longer than a frame"));
+    assert!(response.remark.unwrap().contains("exceeds the maximum frame length"));
     peer.expect_echo(2, b"still here").await;
 }
 

@@ -16,7 +16,7 @@
 //!
 //! `RAFT_SEED=n cargo test --test simulation raft::seeds -- --nocapture` repeats one seed and prints its trace.
 //! `RAFT_SEEDS=n` runs n seeds, starting at `RAFT_FROM`. `RAFT_BUG=Name` plants only that bug.
-//! docs/development/testing.md lists the invariants.
+//! docs/development/simulation.md lists the invariants.
 
 mod bugs;
 mod coverage;

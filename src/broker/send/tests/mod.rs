@@ -89,7 +89,7 @@ fn sends_are_validated_as_in_java() {
         &[("i", "TIMER_DELAY_SEC\u{1}nine\u{2}")],
         "x",
         13,
-        "the message is illegal: timer message illegal, its delay or time of delivery is no whole number",
+        "the message is illegal: timer message illegal, its delay or delivery time is not an integer",
     );
     let malformed =
         r#"SendMessageRequestHeader, SendMessageRequestHeaderV2: the field flag is "x", expected a 32-bit number"#;
