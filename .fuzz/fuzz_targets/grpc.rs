@@ -4,13 +4,13 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::proxy::grpc::authority::Mask;
-use mqcontainer::proxy::grpc::frames::{self, FrameError, Frames};
-use mqcontainer::proxy::grpc::head::Heads;
+use mqcontainer::proxy::grpc::authority::AuthorityMask;
+use mqcontainer::proxy::grpc::frames::{self, FrameDecoder, FrameError};
+use mqcontainer::proxy::grpc::metadata::PendingMetadata;
 use mqcontainer::proxy::{Receipt, TransactionId};
 
 fn messages(bytes: &[u8], piece: usize) -> Result<Vec<Bytes>, FrameError> {
-    let (mut frames, mut messages) = (Frames::default(), Vec::new());
+    let (mut frames, mut messages) = (FrameDecoder::default(), Vec::new());
     for piece in bytes.chunks(piece) {
         frames.push(Bytes::copy_from_slice(piece));
         while let Some(message) = frames.pop(1 << 10)? {
@@ -21,20 +21,20 @@ fn messages(bytes: &[u8], piece: usize) -> Result<Vec<Bytes>, FrameError> {
 }
 
 fn masked(bytes: &[u8], piece: usize) -> Vec<u8> {
-    let (mut mask, mut bytes) = (Mask::default(), bytes.to_vec());
+    let (mut mask, mut bytes) = (AuthorityMask::default(), bytes.to_vec());
     bytes.chunks_mut(piece).for_each(|piece| mask.apply(piece));
     bytes
 }
 
 fuzz_target!(|bytes: &[u8]| {
     assert_eq!(masked(bytes, 3), masked(bytes, usize::MAX));
-    let mut sifted = bytes.to_vec();
-    let kept = Mask::default().sift(&mut sifted, &mut Heads::default());
+    let mut filtered = bytes.to_vec();
+    let kept = AuthorityMask::default().filter_headers(&mut filtered, &mut PendingMetadata::default());
     assert!(kept <= bytes.len() && (kept == 0) == bytes.is_empty());
     assert_eq!(messages(bytes, 3), messages(bytes, usize::MAX));
     assert!(frames::fields(bytes, 1).map(<[u8]>::len).sum::<usize>() <= bytes.len());
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    assert!(frames::timeout(text).is_none() || text.is_ascii());
+    assert!(frames::parse_timeout(text).is_none() || text.is_ascii());
     if let Ok(receipt) = Receipt::parse(text) {
         assert_eq!(Receipt::parse(&receipt.to_string()).ok(), Some(receipt));
     }

@@ -4,12 +4,12 @@
 
 use libfuzzer_sys::fuzz_target;
 use mqcontainer::protocol::recall::RecallHandle;
-use mqcontainer::store::timers::{Heard, Progress};
+use mqcontainer::store::timers::{ExternalProgress, TimerProgress};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(handle) = RecallHandle::decode(&String::from_utf8_lossy(bytes)) {
         assert_eq!(RecallHandle::decode(&handle.encode()), Ok(handle));
     }
-    assert!(Progress::decode(bytes).is_none_or(|progress| progress.encode() == bytes));
-    assert!(Heard::decode(bytes).is_none() || bytes.len() >= 56);
+    assert!(TimerProgress::decode(bytes).is_none_or(|progress| progress.encode() == bytes));
+    assert!(ExternalProgress::decode(bytes).is_none() || bytes.len() >= 56);
 });
