@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::config::{Broker, Dledger, Role};
-use crate::env::{Device, Disk, Env, PoolShare, TaskKind, is_disk_full, mailbox};
+use crate::env::{Device, Disk, Env, PoolShare, TaskKind, Tasks, is_disk_full, mailbox};
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{BrokerIdentity, Moment, Now, PhysicalOffset, QueueId};
 use crate::protocol::raft::{Envelope, MemberId};
@@ -16,8 +16,10 @@ use crate::protocol::topic_name;
 use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::raft::{self, HardState, Raft, SuspectedLogLoss};
 use crate::remoting::Client;
+use crate::replication::LinkEvent;
 use crate::replication::epochs::{EpochSeed, Epochs};
 use crate::replication::follower_task::LeaderEndpoint;
+use crate::replication::link::local::LocalLink;
 use crate::replication::link::tcp::Listener;
 use crate::store::owner::StoreOwner;
 use crate::store::{self, CommitOffsetSource, Progress, Store};
@@ -44,6 +46,7 @@ use crate::broker::metadata::handler::load;
 use crate::broker::metadata::handler::load::{restore_lost_tables, unreadable_error};
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metrics::stages::StageMetrics;
+use crate::broker::requests::unsupported::unsupported_data_warnings;
 
 /// The capacity of the control queue (snapshots, stops, closed connections). If close notifications overflow it, the
 /// actor checks all connections.
@@ -134,69 +137,36 @@ pub async fn start(
     progress: Arc<Progress>,
     peers: PeerChannels,
 ) -> Result<StartedBroker, StartError> {
-    let (identity, (role, id)) = (Arc::new(config.identity.clone()), initial_role(&config));
     let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
     let share = env.pool.share(weight, POOL_JOBS_MAX * weight);
     let (store, mut core, device) = open_on_pool(&config, env, &share, progress).await?;
     share.set_device(&device);
-    let messages = store.view().retained_messages(|topic| !topic_name::is_system(topic));
-    let checks_for_replicas = core.ha.awaits_other_replicas();
 
+    let (_, id) = initial_role(&config);
     let owner: Arc<str> = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
-    let requests_limit = config.limits.inflight_requests;
-    let (mailbox, requests) = mailbox::bounded(requests_limit);
+    let (requests, request_receiver) = mailbox::bounded(config.limits.inflight_requests);
     let (control, control_receiver) = mailbox::bounded(CONTROL_LIMIT);
-    let missed_closes = Arc::new(AtomicBool::new(false));
     let (results, inbound) = mailbox::bounded(RESULTS_LIMIT);
-    let (registration_sender, registrations) = watch::channel(core.registration_info());
-    let readers =
-        Readers::new(store.view(), env.tasks.clone(), (share.clone(), weight), results.clone(), Arc::clone(&owner));
-    let stages = Arc::new(StageMetrics::default());
-    stages.on_turn_started(env.clock.monotonic());
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
-    let (raft_status, raft) = watch::channel(core.ha.raft_status());
-    let (replica_status, replica) = watch::channel(core.ha.replica().map(Replica::status));
-    let (replication_status, replication_status_receiver) = watch::channel(core.ha.catch_up_status(&core.turn));
-    let (leader, leader_receiver) = watch::channel(LeaderEndpoint::default());
-    let (presence_sender, presence) = watch::channel(core.ha.presence());
-    let ((following, is_following), is_acting_master) = (watch::channel(false), watch::Sender::new(false));
-    let (log, log_receiver) = watch::channel(core.ha.log_state(&core.turn, &store, 0));
-    let (incoming_sender, incoming) = mailbox::bounded(INCOMING_LIMIT);
-    let replication_env = Env { tasks: env.tasks.child(), ..env.clone() };
-    let tasks = ReplicationTasks {
-        config: &config,
-        role: (role, id),
-        owner: &owner,
-        env: &replication_env,
-        log: log_receiver,
-        incoming: incoming_sender,
-    };
-    tasks.spawn_slave_sync(
-        peers.client.clone(),
-        peers.upstream.subscribe(),
-        is_acting_master.subscribe(),
-        results.clone(),
-    );
-    tasks.spawn_master_poller(peers.client.clone(), peers.upstream.subscribe(), results.clone());
-    tasks.spawn_log_follower(leader_receiver, peers.upstream.subscribe(), core.ha.presence() != Presence::Online);
-    let local_link = tasks.spawn_log_server((store.view(), share.clone()), peers.listener);
-    let parts = ActorResources {
+    let (link_events, incoming) = mailbox::bounded(INCOMING_LIMIT);
+    let actor = ActorResources {
+        readers: Readers::new(store.view(), env.tasks.clone(), (share.clone(), weight), results.clone(), owner.clone()),
         env: env.clone(),
         owner: Arc::clone(&owner),
         config_dir: config.store.root.join("config"),
-        mailbox: requests,
+        mailbox: request_receiver,
         control: control_receiver,
-        missed_closes: Arc::clone(&missed_closes),
+        missed_closes: Arc::new(AtomicBool::new(false)),
         inbound,
         incoming,
-        log,
         epoch_file: config.epoch_file(),
         slaves_file: config.store.slaves_file(),
         results,
-        registration: registration_sender,
-        is_following: following,
-        is_acting_master,
-        presence: presence_sender,
+        registration: watch::Sender::new(core.registration_info()),
+        log: watch::Sender::new(core.ha.log_state(&core.turn, &store, 0)),
+        is_following: watch::Sender::new(false),
+        is_acting_master: watch::Sender::new(false),
+        presence: watch::Sender::new(core.ha.presence()),
         members: peers.members,
         upstream: peers.upstream,
         client: peers.client,
@@ -205,38 +175,62 @@ pub async fn start(
         raft_events: raft_event_receiver,
         envelopes: peers.envelopes,
         local_links: peers.local_links,
-        leader,
-        raft_status,
-        replica_status,
-        replication_status,
+        leader: watch::Sender::new(LeaderEndpoint::default()),
+        raft_status: watch::Sender::new(core.ha.raft_status()),
+        replica_status: watch::Sender::new(core.ha.replica().map(Replica::status)),
+        replication_status: watch::Sender::new(core.ha.catch_up_status(&core.turn)),
         raft_state_file: raft_state_file(&config),
-        readers,
         io_share: share,
         device,
-        stages: Arc::clone(&stages),
+        stages: Arc::new(StageMetrics::default()),
     };
-    let ended = env.tasks.spawn(TaskKind::BrokerActor, &owner, Actor::new(Machine::new(store, core), parts).run());
-    let handle = Handle::new(
-        identity,
-        mailbox,
-        (control, missed_closes),
-        requests_limit,
-        (stages, raft_events, replication_status_receiver),
-        replica,
-    );
-    let peers = replication_env.tasks;
+    actor.stages.on_turn_started(env.clock.monotonic());
+    let (replication_tasks, local_link) = spawn_replication(&config, &actor, &store, link_events, peers.listener);
     Ok(StartedBroker {
-        handle,
-        messages,
-        registrations,
-        checks_for_replicas,
-        presence,
-        raft_status: raft,
-        is_following,
-        join_handle: ended,
+        handle: Handle::new(
+            Arc::new(config.identity.clone()),
+            requests,
+            (control, Arc::clone(&actor.missed_closes)),
+            config.limits.inflight_requests,
+            (Arc::clone(&actor.stages), raft_events, actor.replication_status.subscribe()),
+            actor.replica_status.subscribe(),
+        ),
+        messages: store.view().retained_messages(|topic| !topic_name::is_system(topic)),
+        registrations: actor.registration.subscribe(),
+        checks_for_replicas: core.ha.awaits_other_replicas(),
+        presence: actor.presence.subscribe(),
+        raft_status: actor.raft_status.subscribe(),
+        is_following: actor.is_following.subscribe(),
         local_link,
-        replication_tasks: peers,
+        replication_tasks,
+        join_handle: env.tasks.spawn(TaskKind::BrokerActor, &owner, Actor::new(Machine::new(store, core), actor).run()),
     })
+}
+
+/// Spawns the tasks that replicate the commit log and the metadata. Returns their task group, and the link on which
+/// brokers of this process replicate from this one.
+fn spawn_replication(
+    config: &Broker,
+    actor: &ActorResources,
+    store: &Store,
+    link_events: mailbox::Sender<LinkEvent>,
+    listener: Listener,
+) -> (Tasks, LocalLink) {
+    let env = Env { tasks: actor.env.tasks.child(), ..actor.env.clone() };
+    let tasks = ReplicationTasks {
+        config,
+        role: initial_role(config),
+        owner: &actor.owner,
+        env: &env,
+        log: actor.log.subscribe(),
+        incoming: link_events,
+    };
+    let upstream = || actor.upstream.subscribe();
+    tasks.spawn_slave_sync(actor.client.clone(), upstream(), actor.is_acting_master.subscribe(), actor.results.clone());
+    tasks.spawn_master_poller(actor.client.clone(), upstream(), actor.results.clone());
+    tasks.spawn_log_follower(actor.leader.subscribe(), upstream(), *actor.presence.borrow() != Presence::Online);
+    let local_link = tasks.spawn_log_server((store.view(), actor.io_share.clone()), listener);
+    (env.tasks, local_link)
 }
 
 /// Opens the store and metadata on the I/O pool, where blocking is allowed.
@@ -314,18 +308,12 @@ pub fn open(
         core.ha.log.epoch_log.begin_next_epoch(store.written());
         store.await_epoch();
     }
-    let timers = store.view().queue_range(WHEEL_TIMER, QueueId(0));
-    if !config.timers.enabled && timers.min < timers.max {
-        tracing::warn!(broker = %config.identity, "the commit log has timer messages, but timerWheelEnable is false: pending ones are not delivered and \
-             will expire");
-    }
+    warn_if_timers_are_stranded(config, &store);
     restore_lost_tables(&mut core.metadata, &mut core.consumption, &core.turn, now.wall, &lost);
     if store.has_lost_power() && !is_slave && !config.is_elected() {
         save_lowered_offsets(&mut core, &**disk, &dir);
     }
-    for warning in
-        crate::broker::requests::unsupported::unsupported_data_warnings(&**disk, &core.metadata.topics, &core.turn)
-    {
+    for warning in unsupported_data_warnings(&**disk, &core.metadata.topics, &core.turn) {
         tracing::warn!(broker = %config.identity, "{warning}");
     }
     if is_slave && store.needs_queue_ends(&**disk) {
@@ -349,6 +337,17 @@ pub fn open(
         core.ha.replica = Some(Box::new(Replica::new((config, mode), restored, now.steady, seed)));
     }
     Ok((store, core))
+}
+
+fn warn_if_timers_are_stranded(config: &Broker, store: &Store) {
+    let timers = store.view().queue_range(WHEEL_TIMER, QueueId(0));
+    if !config.timers.enabled && timers.min < timers.max {
+        tracing::warn!(
+            broker = %config.identity,
+            "the commit log has timer messages, but timerWheelEnable is false: pending ones are not delivered and \
+             will expire"
+        );
+    }
 }
 
 /// After a power loss, lowers consumer offsets that lie beyond the end of their queues, because the lost queue offsets
