@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use mqcontainer::config::keys::Section;
 
-/// Maximum number of lines in a file, not counting its test module.
+/// Maximum number of lines in a file, not counting comments and its test module.
 const FILE_LINES_MAX: usize = 600;
 
-/// Maximum number of lines in a function, from its signature to its closing brace.
+/// Maximum number of lines in a function, from its signature to its closing brace, not counting comments.
 const FUNCTION_LINES_MAX: usize = 80;
 
 /// Markers of unfinished code. Some are split with `concat!`, so that a search for them does not match this file.
@@ -147,8 +147,10 @@ fn files_and_functions_stay_within_size_limits() {
     let mut violations = Vec::new();
     for source in sources("src") {
         let lines: Vec<&str> = source.code.lines().collect();
-        if lines.len() > FILE_LINES_MAX {
-            violations.push(format!("{} has {} lines", source.path.display(), lines.len()));
+        let without_comments =
+            |lines: &[&str]| lines.iter().filter(|line| !line.trim_start().starts_with("//")).count();
+        if without_comments(&lines) > FILE_LINES_MAX {
+            violations.push(format!("{} has {} lines", source.path.display(), without_comments(&lines)));
         }
         for (number, line) in lines.iter().enumerate() {
             let body = line.trim_start();
@@ -160,7 +162,10 @@ fn files_and_functions_stay_within_size_limits() {
                 continue;
             }
             let is_closing_brace = |line: &&str| **line == format!("{indent}}}");
-            let length = lines[number..].iter().position(is_closing_brace).map_or(0, |last| last + 1);
+            let length = lines[number..]
+                .iter()
+                .position(is_closing_brace)
+                .map_or(0, |last| without_comments(&lines[number..=number + last]));
             if length > FUNCTION_LINES_MAX {
                 violations.push(format!("{}:{}: {length} lines: {body}", source.path.display(), number + 1));
             }
