@@ -30,7 +30,7 @@ const EXIT_FORCED: u8 = 130;
 const DEFAULT_FILE: &str = "container.toml";
 const CONFIG_HELP: &str = "The configuration: container.toml, the properties file of a Java container, broker, NameServer or Controller, \
      or a Proxy's rmq-proxy.json";
-/// The clap argument id of `-c` when it follows `bench`.
+/// The clap argument id of `-c` after the `bench` subcommand, where the option is accepted but ignored.
 const IGNORED_CONFIG: &str = "ignored_config";
 
 /// Many RocketMQ brokers in one process, with an embedded NameServer.
@@ -112,7 +112,7 @@ fn add_config_hint(error: clap::Error) -> clap::Error {
 /// Builds the `-c` option of a subcommand. It is not a program-wide option, because `bench` treats it differently.
 fn config_option() -> Arg {
     let option = Arg::new("config").short('c').long("config").value_name("FILE").value_parser(value_parser!(PathBuf));
-    // Global, so that its value reaches `Arguments::config`.
+    // Global within the subcommand, so that clap copies the value up to `Arguments::config`.
     option.global(true).help(CONFIG_HELP)
 }
 

@@ -11,10 +11,10 @@ use crate::store::AppendError;
 /// Why a request was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The header lacks a field.
+    /// A header field is missing or malformed.
     #[error(transparent)]
     Header(#[from] HeaderError),
-    /// The body is not what the request needs.
+    /// The request body cannot be decoded.
     #[error("the body of request code {code} cannot be read: {reason}")]
     Body {
         /// The request code.
@@ -48,7 +48,7 @@ pub enum Error {
         /// The maximum number of subscriptions.
         limit: usize,
     },
-    /// A group does not allow such a subscription.
+    /// The group does not allow this lite topic subscription.
     #[error("the subscription is refused: {why}")]
     LiteSubscriptionIllegal {
         /// The reason for the rejection.
@@ -84,30 +84,30 @@ pub enum Error {
     /// The table of topics or groups has reached its limit.
     #[error("no more {what} can be created on this broker, the limit is {limit}; delete unused ones with mqadmin")]
     TableFull {
-        /// Topics or groups.
+        /// The kind of entry: topics or groups.
         what: &'static str,
         /// The limit.
         limit: usize,
     },
-    /// A queue number outside the topic.
+    /// The queue id is outside the topic's range.
     #[error("request queueId[{queue}] is illegal, topic[{topic}] has {queues} queues. Producer or consumer: {client}")]
     QueueIllegal {
         /// The requested queue id.
         queue: QueueId,
         /// The topic.
         topic: String,
-        /// How many queues it has for this use.
+        /// The number of queues that the topic has for this kind of request.
         queues: i32,
         /// The client that sent the request.
         client: String,
     },
-    /// The broker does not take messages.
+    /// The broker lacks write permission.
     #[error("the broker[{broker}] sending message is forbidden: its brokerPermission lacks the write bit")]
     BrokerNotWritable {
         /// The broker's address.
         broker: String,
     },
-    /// The topic does not take messages.
+    /// The topic lacks write permission.
     #[error("the topic[{topic}] sending message is forbidden: its perm lacks the write bit")]
     TopicNotWritable {
         /// The topic name.
@@ -122,9 +122,9 @@ pub enum Error {
     NotLeader {
         /// The broker name.
         broker: String,
-        /// The member that was asked.
+        /// The member that received the request.
         member: String,
-        /// The term it knows.
+        /// The member's current term.
         term: i32,
         /// The leader, as far as this member knows.
         leader: String,
@@ -180,7 +180,7 @@ pub enum Error {
         /// The broker name.
         broker: String,
     },
-    /// An ack or a change of the invisible time names no message in flight.
+    /// An ack or a change of the invisible time refers to a message that is not in flight.
     #[error("{reason}")]
     NoMessage {
         /// The remark for the client.
@@ -198,7 +198,7 @@ pub enum Error {
         /// The topic name.
         topic: String,
     },
-    /// The group was switched off.
+    /// Consumption is disabled for the group.
     #[error("subscription group no permission, {group}: its consumeEnable is false")]
     GroupDisabled {
         /// The group name.
@@ -252,7 +252,7 @@ pub enum Error {
         /// The topic.
         topic: String,
     },
-    /// A tag expression that cannot be read.
+    /// The subscription's tag or SQL92 expression cannot be parsed.
     #[error("parse the consumer's subscription failed: {reason}")]
     SubscriptionIllegal {
         /// What is wrong with it.
@@ -266,7 +266,7 @@ pub enum Error {
         /// The reason for the rejection.
         reason: &'static str,
     },
-    /// The group's subscription has an expression that cannot be read.
+    /// The expression that the group registered by heartbeat cannot be parsed (FILTER_DATA_NOT_EXIST).
     #[error("The broker's consumer filter data is not exist, the expression is wrong: {reason}")]
     FilterNotExist {
         /// What is wrong with it.
@@ -290,7 +290,7 @@ pub enum Error {
         /// The broker's address.
         broker: String,
     },
-    /// Messages with an exact delivery time are switched off.
+    /// Timer messages are disabled.
     #[error("accurate timer message is not enabled, timerWheelEnable is false; use a delay level (property DELAY)")]
     TimerDisabled,
     /// Too many timers are due at the same time.
@@ -316,7 +316,7 @@ pub enum Error {
     /// A message was looked up and is not there.
     #[error("look message by offset failed, {offset}")]
     MessageNotFound {
-        /// Where it should start.
+        /// The commit log offset at which the message was expected.
         offset: PhysicalOffset,
     },
     /// A lookup found nothing.
@@ -325,7 +325,7 @@ pub enum Error {
         /// What was looked up.
         reason: String,
     },
-    /// The store did not take the message.
+    /// The store rejected the append.
     #[error(transparent)]
     Append(#[from] AppendError),
     /// The store could not be read.
@@ -384,7 +384,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Java's response code.
+    /// Returns the response code, which is the one that the Java broker uses.
     #[must_use]
     pub fn code(&self) -> i32 {
         match self {

@@ -1,10 +1,8 @@
-//! One broker (Java: `BrokerController`): a mailbox, one actor task, a pure engine and a store.
+//! One broker (Java: `BrokerController`): a mailbox, one actor task, an engine without I/O, and a store.
 //!
-//! ```text
-//! dispatch --request--> handle --mailbox--> actor --events--> engine --> requests --> handler --> state
-//!                                            ^ |                                       |  ^         |
-//!              readers, I/O pool --results---+ +<---------------actions----------------+  +-effects-+
-//! ```
+//! A request reaches the actor's mailbox through a `Handle`. The actor passes it as an event to the engine, which
+//! routes it to a handler. The handler updates the state and returns actions, which the actor carries out. The results
+//! of reads and I/O jobs return to the actor as further events.
 //!
 //! **Features** own their state and do not depend on each other:
 //!
@@ -26,13 +24,14 @@
 //! engine/        only context, effects, event, request, scan, change_counter and internal_messages
 //! ```
 //!
-//! **Wiring** joins them: `engine/` (pure) holds all state and fixes the order of a turn, `requests/` routes request
-//! codes to handlers, and `runtime/` does the I/O.
+//! **Wiring** joins them: `engine/` holds all state and fixes the order of processing, `requests/` routes request codes
+//! to handlers, and `runtime/` does the I/O.
 //!
-//! Every feature and shared directory has the same shape. `mod.rs` describes it, state files hold its data and
-//! decisions, and `handler.rs` (or `handler/`) decodes requests and connects the state to the rest of the broker. State
-//! returns plain values or reports its own effect type. Only a handler names [`Action`](engine::action::Action),
-//! [`Core`](engine::core::Core) or another feature. `tests/repo/broker_features.rs` enforces this.
+//! Every feature and shared directory has the same shape. `mod.rs` describes it, state modules hold its data and
+//! decisions, and `handler.rs` (or `handler/`) decodes requests and connects the state to the rest of the broker. A
+//! state module returns plain values or effects (requests for side effects, in a type of its own). Only a handler names
+//! [`Action`](engine::action::Action), [`Core`](engine::core::Core) or another feature. `tests/repo/broker_features.rs`
+//! enforces this.
 //!
 //! The actor drains its mailbox into one batch, called a turn: many requests share one write, one fsync and one round
 //! of responses. Pulls and lookups read the store's view in separate tasks and do not pass through the append path.
@@ -40,7 +39,8 @@
 //! Invariants:
 //! - Only the actor task changes the state.
 //! - Every request gets exactly one response, and not before its result is as durable as the flush mode promises.
-//! - No message above the confirmed offset is delivered.
+//! - No message is delivered before the store has confirmed it, that is, made it readable
+//!   (`store/commit_log/flush.rs`).
 //!
 //! A broker does not know about listening ports, the other brokers of the container, or NameServers.
 

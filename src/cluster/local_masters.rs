@@ -1,4 +1,4 @@
-//! Registry of the masters in this process, and the choice of the master that a slave replicates from.
+//! Registry of the masters in this process, and the choice of the master that a slave replicates from (its `Upstream`).
 //!
 //! ```text
 //! an online master with the same cluster and name in this process ------------\
@@ -6,9 +6,12 @@
 //! the last known master, from a NameServer or from the master itself (906) ---/
 //! ```
 //!
-//! The first source that has a master wins, and `haMasterAddress` always overrides the replication address. A
-//! pre-online master of this process is not offered to slaves, but a slave that already has its address gets its local
-//! link too.
+//! The first source that has a master wins, and `haMasterAddress` always overrides the replication address. Request 906
+//! is EXCHANGE_BROKER_HA_INFO.
+//!
+//! A local link replaces the replication connection between two brokers of one process. A pre-online master (one that
+//! is still catching up before it serves) of this process is not offered to slaves, but a slave that already has its
+//! address gets its local link too.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -32,7 +35,7 @@ pub(crate) type LocalMasterTable = BTreeMap<(String, String), LocalMaster>;
 /// A master of this process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LocalMaster {
-    /// How this process reaches it.
+    /// The addresses and the local link through which this process reaches the master.
     upstream: Upstream,
     /// Its advertised addresses for requests and for replication.
     advertised: [String; 2],
@@ -78,12 +81,12 @@ impl LocalMasters {
         }
     }
 
-    /// The master of this broker's name, when it is in this process.
+    /// Returns the master with this broker's cluster and name, if it runs in this process.
     pub(crate) fn master_of(&self, broker: &config::Broker) -> Option<LocalMaster> {
         self.by_name.borrow().get(&group_key(&broker.identity)).cloned()
     }
 
-    /// The masters of other names in the same cluster that serve in this process.
+    /// Returns the online masters of this process that have the same cluster as `broker` but another broker name.
     pub(crate) fn escape_targets(&self, broker: &BrokerIdentity) -> Vec<EscapeTarget> {
         let known = self.by_name.borrow();
         let others = known
@@ -153,8 +156,8 @@ fn choose(
     }
 }
 
-/// Members of DLedger groups find their leader by themselves, and Java's container does not count them as masters
-/// either.
+/// Returns whether the broker is configured as a master. Brokers whose role is elected do not count: members of DLedger
+/// groups find their leader by themselves, and Java's container does not count them as masters either.
 fn is_master(broker: &config::Broker) -> bool {
     broker.identity.id == BrokerId::MASTER && !broker.is_elected()
 }

@@ -1,5 +1,5 @@
-//! Locations of the broker declarations in the configuration file. They are used to explain to an operator which line
-//! to edit so that a broker added or removed at run time stays that way after a restart.
+//! Locations of the broker declarations in the configuration file. When an operator adds or removes a broker at run
+//! time, the response uses them to name the line to edit so that the change survives a restart.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -23,7 +23,7 @@ impl fmt::Display for SourceLocation {
     }
 }
 
-/// One problem, shown as `file:line: what is wrong`.
+/// One configuration error, displayed as `file:line: description`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read.
@@ -51,7 +51,7 @@ pub enum Error {
         place: SourceLocation,
         /// The table's name.
         name: String,
-        /// The known table that looks most like it.
+        /// The most similar known table name, offered as a suggestion.
         nearest: Option<&'static str>,
     },
     /// A table written in the wrong form.
@@ -73,12 +73,12 @@ pub enum Error {
         key: String,
         /// The table that contains the key.
         section: &'static str,
-        /// The known key that looks most like it.
+        /// The most similar known key, offered as a suggestion.
         nearest: Option<&'static str>,
-        /// The table that does have such a key.
+        /// Another table in which the key is valid, if there is one.
         elsewhere: Option<&'static str>,
     },
-    /// A value of the wrong kind or out of bounds.
+    /// A value of the wrong type or out of range.
     #[error("{}{key} = {value}: expected {expected}", location_prefix(.place))]
     BadValue {
         /// Location of the key, or `None` for a value from the environment or a request.
@@ -135,7 +135,7 @@ pub enum Error {
     DuplicateIdentity {
         /// Location of the second broker.
         place: SourceLocation,
-        /// Java's canonical name.
+        /// The identity of both brokers, in Java's format `cluster_name_id`.
         identity: String,
         /// Location of the first broker.
         first: SourceLocation,
@@ -143,26 +143,26 @@ pub enum Error {
     /// Two components are configured with the same port.
     #[error("{place}: port {port} is {owner} and already {other} at {first}")]
     PortCollision {
-        /// Location of the second owner's port setting.
+        /// Location of the port setting of `owner`.
         place: SourceLocation,
         /// The port.
         port: u16,
-        /// The second owner.
+        /// Description of the setting that claims the port a second time, such as `listenPort of broker-a-0`.
         owner: String,
-        /// The first owner.
+        /// Description of the setting that claimed the port first.
         other: String,
-        /// Location of the first owner's port setting.
+        /// Location of the port setting of `other`.
         first: SourceLocation,
     },
     /// Two store directories that are equal or one inside the other.
     #[error("{0}")]
     PathCollision(Box<PathCollision>),
-    /// A properties file that could be of several kinds.
+    /// A properties file whose keys do not show which component it configures.
     #[error("{file}: its keys do not say what it configures; it could be the file {kinds}")]
     Ambiguous {
         /// The file.
         file: String,
-        /// The possible kinds, each with the key that identifies it.
+        /// The components that it could configure, each with the key that would identify it.
         kinds: String,
     },
     /// The file configures no broker, NameServer, Controller or Proxy.
@@ -187,7 +187,7 @@ pub enum Error {
         /// The file in which to change the key.
         file: String,
     },
-    /// UPDATE_BROKER_CONFIG names a key that does nothing here.
+    /// UPDATE_BROKER_CONFIG names a key that has no effect in mqcontainer.
     #[error("{key} has no effect in mqcontainer: {why}")]
     NoEffect {
         /// The key.
@@ -195,7 +195,7 @@ pub enum Error {
         /// The reason that the key has no effect.
         why: &'static str,
     },
-    /// UPDATE_BROKER_CONFIG names a key of Java that this program does not implement.
+    /// UPDATE_BROKER_CONFIG names a Java key that mqcontainer does not implement.
     #[error("{key} is known to Java but not implemented by mqcontainer")]
     NotImplemented {
         /// The key.
@@ -239,7 +239,7 @@ pub struct PathCollision {
     pub path: PathBuf,
     /// The key and broker that use the second path.
     pub owner: String,
-    /// "the same as", "inside" or "around".
+    /// How `path` relates to `other_path`: "the same as", "inside", or "around" if it contains it.
     pub relation: &'static str,
     /// The first path, absolute.
     pub other_path: PathBuf,
@@ -331,7 +331,7 @@ pub struct Warning {
     pub key: String,
     /// Description of the problem.
     pub message: &'static str,
-    /// A known key that looks like it.
+    /// The most similar known key, offered as a suggestion.
     pub nearest: Option<&'static str>,
     /// Number of further occurrences of the key.
     pub more: usize,

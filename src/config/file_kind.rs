@@ -24,8 +24,8 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
         section.knows(name) && KINDS.into_iter().all(|other| other == section || !other.knows(name))
     };
     let has_exclusive_key = |section: &Section| table.entries.iter().any(|entry| is_exclusive_to(*section, &entry.key));
-    // A NameServer's file may have a Controller's keys, and a Controller's has some that a NameServer or a broker has
-    // too.
+    // The Controller needs separate handling, because its keys overlap with the others. A NameServer's file may contain
+    // Controller keys, and some Controller keys are also NameServer or broker keys.
     let is_controller_key = |name: &str| Section::Controller.knows(name);
     let names = || table.entries.iter().map(|entry| entry.key.as_str());
     if names().any(|name| is_controller_key(name) && !KINDS.iter().any(|kind| kind.knows(name))) {

@@ -15,11 +15,11 @@ pub struct HostEnv {
     pub read: ReadFile,
     /// Looks up environment variables such as NAMESRV_ADDR, ROCKETMQ_HOME and HOME.
     pub var: Variable,
-    /// The default of `brokerIP1`.
+    /// The host's own IP address, which is the default of `brokerIP1`.
     pub local_address: IpAddr,
     /// Base directory for relative paths.
     pub current_dir: PathBuf,
-    /// Processors this process may use.
+    /// Number of processors that this process may use.
     pub cores: usize,
 }
 

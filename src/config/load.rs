@@ -79,10 +79,8 @@ impl Config {
         }
     }
 
-    /// Checks that `new` conflicts neither with the container's own ports nor with the `running` brokers.
-    ///
-    /// # Errors
-    /// Returns every conflict of identity, port or directory.
+    /// Checks that the broker `new` conflicts neither with the container's own ports nor with the `running` brokers,
+    /// which are its neighbours in the container.
     pub fn check_neighbours<'a>(
         &self,
         running: impl IntoIterator<Item = &'a Broker>,
@@ -431,7 +429,8 @@ fn build_broker(
     Some(Broker::from_values(values, source.origin.clone()))
 }
 
-/// `[defaults]` without a broker is checked as if there were one, so that mistakes show before the first ADD_BROKER.
+/// Validates `[defaults]` with a placeholder broker when no broker is configured, so that mistakes are reported before
+/// the first ADD_BROKER.
 fn check_unused_defaults(
     start: &SourceLocation,
     defaults: &[RawEntry],

@@ -119,8 +119,8 @@ fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<RawTab
     Some(RawTable { location: location(1), entries: entries.collect() })
 }
 
-/// Returns the canonical spelling of a key. Java's parser has long ignored case and dashes, and its manual writes
-/// `nameSrvAddr`.
+/// Returns the canonical spelling of a key. Java's JSON parser has long ignored case, dashes and underscores in keys,
+/// and Java's manual writes `nameSrvAddr`.
 fn canonical_key(written: String) -> String {
     let normalized = written.replace(['_', '-'], "");
     let refused = Section::Proxy.refused().iter().map(|key| key.name);

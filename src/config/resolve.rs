@@ -173,8 +173,8 @@ impl Substitutions {
             Section::Broker => ["brokerClusterName", "brokerName", "brokerId"].as_slice(),
             _ => &[],
         };
-        // For a DLedger member, `${brokerId}` is its member number. Members in one process thus get separate
-        // directories, and a master that becomes n0 keeps its directory.
+        // For a DLedger member, `${brokerId}` expands to its member number, so members in one process get separate
+        // directories. A former master (id 0) that is converted to member n0 keeps its directory.
         let is_member = given.get("enableDLegerCommitLog").is_some_and(|entry| equals_keyword(&entry.value, "true"));
         let number = match given.get("dLegerSelfId").map(|entry| &entry.value) {
             Some(RawValue::Text(id)) if is_member => member(id),

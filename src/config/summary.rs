@@ -36,7 +36,7 @@ pub fn summary(config: &Config) -> String {
         [] => "nowhere".to_owned(),
         addrs => format!("at {}", addrs.join(" and ")),
     };
-    // A Proxy alone has no broker to register.
+    // A standalone Proxy has no broker to register, so show the NameServers from which it gets its routes instead.
     match config.proxy.as_ref().filter(|_| config.brokers.is_empty() && !container.ports.are_open()) {
         Some(proxy) => {
             let addrs = if proxy.namesrv_addrs.is_empty() { &container.namesrv_addrs } else { &proxy.namesrv_addrs };

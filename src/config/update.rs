@@ -159,8 +159,8 @@ fn change(values: &Values, request: &RawEntry, origin: Option<&Path>) -> Result<
         });
     }
     let set_at = old.and_then(|old| old.location.clone());
-    // A key set in container.toml is not written to the .conf file, where it would either be overridden by
-    // container.toml or unexpectedly override it.
+    // A key that is set in container.toml is not written to the .conf file. A `[[broker]]` table would override the
+    // written value, and the written value would unexpectedly override `[defaults]`.
     let is_set_in_origin = |origin: &&Path| set_at.as_ref().is_none_or(|location| *location.file == **origin);
     let change = Change {
         key: key.name,

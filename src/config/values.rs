@@ -15,13 +15,14 @@ use super::keys::{Kind, Section};
 pub enum Value {
     /// [`Kind::Bool`].
     Bool(bool),
-    /// [`Kind::Int`], [`Kind::Bytes`] in bytes, [`Kind::Time`] in the unit of its key.
+    /// A value of [`Kind::Int`], of [`Kind::Bytes`] in bytes, or of [`Kind::Time`] in the unit of its key.
     Int(i64),
-    /// [`Kind::Words`], [`Kind::Name`], [`Kind::Text`], [`Kind::Address`], a name of [`Kind::Host`].
+    /// A value of [`Kind::Words`], [`Kind::Name`], [`Kind::Text`] or [`Kind::Address`], or a [`Kind::Host`] that is a
+    /// host name.
     Text(String),
     /// [`Kind::Path`].
     Path(PathBuf),
-    /// [`Kind::Ip`], [`Kind::Host`].
+    /// A value of [`Kind::Ip`], or a [`Kind::Host`] that is an IP address.
     Ip(IpAddr),
     /// [`Kind::Endpoint`].
     Endpoint(SocketAddr),
@@ -29,7 +30,7 @@ pub enum Value {
     List(Vec<String>, char),
     /// [`Kind::HoursOfDay`].
     Hours(Vec<u8>),
-    /// [`Kind::Delays`].
+    /// A value of [`Kind::Delays`], with the text from which it was parsed.
     Delays(DelayLevels, String),
 }
 

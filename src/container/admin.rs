@@ -1,15 +1,15 @@
 //! Admin requests to the container itself, on its own two ports (Java: `BrokerContainerProcessor`).
 //!
 //! ```text
-//! 902 ADD_BROKER     task: read .conf on the I/O pool, supervisor.add --> response when the broker is serving
-//! 903 REMOVE_BROKER  task: supervisor.remove ---------------------------> response when its store lock is released
-//! 25 UPDATE          task: update the current configuration and the registrar
-//! 26 GET             immediate response from the current configuration
-//! anything else      response code 3 (not supported)
+//! 902 ADD_BROKER            task: read the .conf file, add the broker --> response when the broker is serving
+//! 903 REMOVE_BROKER         task: remove the broker --------------------> response when its store lock is released
+//! 25  UPDATE_BROKER_CONFIG  task: update the current configuration and the list of NameServers
+//! 26  GET_BROKER_CONFIG     immediate response from the current configuration
+//! anything else             REQUEST_CODE_NOT_SUPPORTED (3)
 //! ```
 //!
-//! Java uses a single admin thread. Here each change has its own task, so a recovery that takes minutes does not block
-//! other requests.
+//! Java uses a single admin thread. Here each change has its own task, so a store recovery that takes minutes does not
+//! block other requests.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -180,8 +180,8 @@ impl AdminState {
         Ok(success_with_remark(format!("{} removed: {restart_note}", removed.display_name())))
     }
 
-    /// Re-reads the configuration file, which an operator may have edited since startup. Falls back to the startup
-    /// configuration if that fails.
+    /// Returns the configuration that the next start would use, by re-reading the file, which an operator may have
+    /// edited since startup. Falls back to the startup configuration if that fails.
     async fn config_at_next_start(&self) -> Arc<Config> {
         let (config, outside) = (Arc::clone(&self.config), Arc::clone(&self.outside));
         let read = self.share.run(move || config.reload(&outside)).await;

@@ -85,8 +85,8 @@ impl Container {
     /// Starts the container on the caller's tokio runtime, with its own threads for disk I/O. The brokers may still be
     /// starting when this returns. Raises the process's open file limit as far as permitted.
     ///
-    /// Appends run on the runtime's worker threads. Unlike the `mqcontainer` binary, an embedded container keeps no
-    /// spare worker, so a hung disk may block all tasks of the runtime.
+    /// Commit log appends run on the runtime's worker threads. The `mqcontainer` binary keeps a spare worker thread in
+    /// case an append blocks. An embedded container has none, so a hung disk may block all tasks of the runtime.
     ///
     /// # Errors
     /// Returns [`StartError`] if the container itself cannot run; everything already started is then stopped. The

@@ -39,8 +39,9 @@ impl Controller {
         metrics: &ProcessMetrics,
     ) -> Result<(Controller, OpenPort), StartError> {
         let address = SocketAddr::new(config.bind, config.port());
-        // Check first that the port is free. A running Java Controller holds no file lock, so its port is the only sign
-        // that its log must not be taken over yet.
+        // Check first that the port is free. This Controller may take over the log of a Java Controller, but only after
+        // that one has stopped. A running Java Controller holds no file lock, so its open port is the only sign that it
+        // is running.
         let bind_error = |source| dispatch::Error::Bind { owner: OWNER.into(), address, source };
         drop(remoting::bind(address, remoting::BACKLOG).map_err(bind_error)?);
         let handle = controller::start(config, env, dispatch.transport()).await?;
@@ -141,7 +142,8 @@ fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> imp
         metrics.histogram(&series::CONTROLLER_REQUEST_LATENCY, &labels).record(took.as_micros() as f64);
         // As in Java, a rejection with a Controller-specific response code counts as a success.
         let has_failed = matches!(rpc.response, response::SYSTEM_ERROR | response::SYSTEM_BUSY);
-        // Both series exist from the first request on, so that `increase` sees the first failure.
+        // Create both series at the first request. Prometheus' `increase` would miss the first failure if its series
+        // appeared only then.
         for (status, counts) in [("success", !has_failed), ("failed", has_failed)] {
             let labels = [&labels[..], &[status.into()]].concat();
             metrics.counter(&series::CONTROLLER_REQUESTS, &labels).increment(counts.into());

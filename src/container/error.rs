@@ -62,7 +62,7 @@ pub enum StoreDirError {
         /// The other broker.
         other: String,
     },
-    /// The broker would start with an empty store, although an unused directory holds its messages.
+    /// The broker would start with an empty store, although a directory that no broker uses holds its messages.
     #[error(
         "{} has no messages, but {} has some of {broker} and no broker uses it: set storePathRootDir = {full:?}, \
          or make {} yourself if the store is to begin empty", root.display(), full.display(), root.display()
@@ -70,7 +70,7 @@ pub enum StoreDirError {
     Overlooked {
         /// The configured store directory.
         root: PathBuf,
-        /// The unused directory that holds messages.
+        /// The unused directory that holds the broker's messages.
         full: PathBuf,
         /// The broker's name.
         broker: String,

@@ -12,7 +12,8 @@ use crate::cluster::escape::EscapeContext;
 use crate::cluster::local_masters::LocalMasters;
 use crate::cluster::registration::Registrar;
 
-/// Resources passed to every broker's lifecycle task. None of them belongs to a single broker.
+/// Resources passed to every broker's lifecycle task, which starts, restarts and stops that broker. None of them
+/// belongs to a single broker.
 pub(crate) struct Shared {
     pub(crate) env: Env,
     pub(crate) dispatch: Dispatch,

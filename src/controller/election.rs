@@ -7,6 +7,10 @@
 //!                                                         best replica of the SyncStateSet, or no master
 //! ```
 //!
+//! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
+//! other master is elected. "Leader" means the Raft leader of the Controllers. A native replica is a mqcontainer
+//! broker, as opposed to a Java broker. `life` identifies one incarnation (one run) of a broker.
+//!
 //! Java's `DefaultElectPolicy` ranks candidates the same way, but has no leases and treats every closed connection as a
 //! dead broker.
 
@@ -34,7 +38,8 @@ const EPOCHS_SKIPPED: i32 = 1_000;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ElectionContext {
     pub(super) now: Moment,
-    /// Start time of a lease that is granted now.
+    /// The last time at which a majority of the Controllers confirmed this leader. A lease that is granted now starts
+    /// at this time.
     pub(super) confirmed_at: Moment,
     /// Latest time at which a lease unknown to this leader can have started.
     pub(super) inherited_lease_start: Moment,
@@ -90,8 +95,9 @@ impl Election<'_> {
         None
     }
 
-    /// Returns the time until which the election waits for fresh heartbeats. Without them, under load, the replica with
-    /// the most recent heartbeat would appear to have the longest log.
+    /// Returns the time until which the election waits for fresh heartbeats from the slaves of a killed master. While
+    /// messages are being written, older heartbeats report outdated log ends, so the replica that happened to report
+    /// last would appear to have the longest log.
     fn await_fresh_heartbeats(&mut self, master: Master) -> Moment {
         let was_killed = self
             .liveness

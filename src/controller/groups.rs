@@ -1,5 +1,8 @@
 //! Replicated state of the Controllers: the replicas, master and SyncStateSet of each broker name. Java:
 //! `ReplicasInfoManager`.
+//!
+//! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
+//! other master is elected. To "clean" a replica is to remove it with `mqadmin cleanBrokerMetadata`.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +53,8 @@ pub(super) struct Replica {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Master {
     pub(super) id: i64,
-    /// The broker incarnation that was elected. `None` for a Java broker, which takes no lease.
+    /// The incarnation (one run of the broker) that was elected. `None` for a Java broker, which takes no lease. The
+    /// field's name is part of the state file's format.
     pub(super) life: Option<i64>,
     /// The longest lease that any Controller leader grants this master.
     pub(super) lease_millis: i64,

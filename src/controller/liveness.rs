@@ -1,4 +1,7 @@
 //! Replica liveness, as one Controller sees it from heartbeats. This state is in memory only and is not replicated.
+//!
+//! "Leader" means the Raft leader of the Controllers. A lease is a period, granted by the leader, during which a
+//! mqcontainer master may accept writes and no other master is elected.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +21,8 @@ const NAMES_MAX: usize = 16_384;
 /// Maximum heartbeat timeout that a replica may request.
 const TIMEOUT_MILLIS_MAX: i64 = 86_400_000;
 
-/// State of the connection that a replica or another Controller used most recently.
+/// State of the connection that a replica or another Controller used most recently. `Open` holds the connection's id.
+/// `Probing` means that the connection has closed and a connection attempt is checking whether the process still runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionState {
     Open(u64),
@@ -108,7 +112,7 @@ impl Liveness {
         self.groups.get(name).is_some_and(|liveness| liveness.live_heartbeat(id, now).is_some())
     }
 
-    /// Records a heartbeat (request code 904) and returns its broker name.
+    /// Records a BROKER_HEARTBEAT request and returns its broker name.
     pub(super) fn record(
         &mut self,
         now: Moment,

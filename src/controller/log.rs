@@ -3,8 +3,10 @@
 //!
 //! Each entry is a full snapshot that supersedes all earlier entries. A leader's newest entry belongs to its own term,
 //! so a follower that replaces its state with that entry gets the same result as Raft's compare, truncate and append.
+//! The Raft code works with byte offsets and each entry counts as one byte, so an entry's index is a `PhysicalOffset`.
 //!
-//! A master's lease outlives the leader that granted it. Each lease starts at the last Raft heartbeat that a majority
+//! The leader grants leases to master brokers: periods during which a master may accept writes and no other master is
+//! elected. A lease outlives the leader that granted it. Each lease starts at the last Raft heartbeat that a majority
 //! acknowledged, and every vote reports when the voter last had contact with a leader. A new leader has a vote from a
 //! member of that majority, so it knows a time after which no earlier lease started.
 
@@ -131,8 +133,8 @@ impl Log {
         self.inherited_lease_start
     }
 
-    /// Returns the start time for a lease granted now, or `None` unless this Controller is certain to be the only
-    /// leader.
+    /// Returns the last time at which a majority confirmed this leader, which is the start time for a lease granted
+    /// now. Returns `None` unless this Controller is certain to be the only leader.
     pub(super) fn confirmed_at(&self) -> Option<Moment> {
         let (me, raft) = (self.member().me(), self.member().raft());
         let last_ack = |member| match member == me {
@@ -324,8 +326,8 @@ impl Log {
     }
 }
 
-/// Returns the hard state of a Controller without a state file. Log loss is suspected, because it may have been a
-/// member before, with another disk.
+/// Returns the hard state (Raft's persistent state) of a Controller without a state file. Log loss is suspected,
+/// because the Controller may have been a member before, with another disk.
 pub(super) fn initial_hard_state(config: &config::Controller) -> HardState {
     let membership = Membership::initial(config.peers.iter().map(|peer| MemberId(peer.member)));
     HardState { membership, suspected_log_loss: Some(SuspectedLogLoss::Unknown), ..HardState::default() }

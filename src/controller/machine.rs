@@ -1,4 +1,9 @@
-//! The Controller's state machine, free of sockets, disk and clock. Defines the order of the steps in a turn.
+//! The Controller's state machine, free of sockets, disk and clock. It runs in turns: a turn handles one batch of
+//! inputs and emits the resulting outputs. This file defines the order of the steps in a turn.
+//!
+//! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
+//! other master is elected. A handover replaces a live master once its lease has expired. A probe is a connection
+//! attempt that checks whether a disconnected process has ended. Each log entry is a snapshot of all broker groups.
 
 use std::collections::BTreeMap;
 
@@ -225,7 +230,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Whether a replica of that name has registered with this address.
+    /// Returns whether a replica with this broker name has registered with this address.
     pub(super) fn has_replica_at(&self, name: &str, address: &str) -> bool {
         self.log.groups.get(name).is_some_and(|group| group.replicas.iter().any(|replica| replica.address == address))
     }

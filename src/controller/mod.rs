@@ -7,6 +7,10 @@
 //!      1001 .. 1013 --> requests --+-> election --> groups --> log (quorum::ReplicatedLog) <--> other Controllers
 //! ```
 //!
+//! 1001 to 1013 are RocketMQ's Controller request codes. A probe is a connection attempt that checks whether a
+//! disconnected process has ended. A lease is a period, renewed by heartbeat responses, during which a mqcontainer
+//! master may accept writes.
+//!
 //! The replicated state is a few hundred bytes per broker name and changes only when a broker comes or goes. Each log
 //! entry is therefore a snapshot of the whole state, and only the newest entry is kept. The state file does not grow
 //! over time, nothing needs replaying, and followers have a single way to catch up.

@@ -1,4 +1,5 @@
-//! A Controller's outbound connections to other Controllers and to brokers.
+//! A Controller's outbound connections to other Controllers and to brokers. These include probes: connection attempts
+//! that check whether a disconnected process has ended.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,4 +1,8 @@
-//! Handlers for the requests that only the leader serves. Java: `ControllerRequestProcessor`, `ReplicasInfoManager`.
+//! Handlers for the requests that only the Controllers' Raft leader serves. Java: `ControllerRequestProcessor`,
+//! `ReplicasInfoManager`.
+//!
+//! A native broker is a mqcontainer broker, as opposed to a Java broker. The heartbeats of a native master renew its
+//! lease: the period during which it may accept writes and no other master is elected.
 
 use super::election::{Election, ElectionContext};
 use super::error::Error;
@@ -32,7 +36,8 @@ pub(super) struct LeaderHandler<'a> {
 }
 
 impl LeaderHandler<'_> {
-    /// Handles a request. Returns `None` if the request must wait and be handled again in a later turn.
+    /// Handles a request. Returns `None` if the request must wait and be handled again in a later turn (one run of the
+    /// state machine).
     pub(super) fn handle(&mut self, command: &Command) -> Result<Option<Command>, Error> {
         let ext = &command.ext;
         let response = match command.code {
@@ -127,8 +132,9 @@ impl LeaderHandler<'_> {
         Ok(response)
     }
 
-    /// Changes the SyncStateSet. If `fences` is set, the new set may equal the old one and may keep members that are
-    /// offline.
+    /// Changes the SyncStateSet. `fences` is a flag that only mqcontainer brokers send. If it is set, the new set may
+    /// equal the old one, which still advances the set's epoch and so invalidates earlier requests, and it may keep
+    /// members that are offline.
     fn alter_sync_state_set(
         &mut self,
         request: &AlterSyncStateSetRequest<'_>,
@@ -217,8 +223,8 @@ impl LeaderHandler<'_> {
         Command { body: to_java(&all).into(), ..Command::default() }
     }
 
-    /// Removes replicas from a group. If live replicas may be cleaned, Java removes the whole group regardless of which
-    /// replicas are named; this implementation keeps the others.
+    /// Removes replicas from a group. When the request allows removing live replicas, Java removes the whole group,
+    /// regardless of which replicas are named. This implementation removes only the named ones.
     fn clean_broker_data(&mut self, request: &CleanBrokerDataRequest<'_>) -> Result<Command, Error> {
         let name = request.broker_name;
         let Election { group, liveness, context } =

@@ -1,4 +1,5 @@
-//! The Controller's I/O layer: one task runs the state machine's turns and carries out its outputs.
+//! The Controller's I/O layer: one task runs the state machine and carries out its outputs. Each run, called a turn,
+//! handles one batch of inputs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -123,7 +124,8 @@ impl Service for Handle {
     }
 
     fn closed(&self, connection: &Connection) {
-        // If this input is dropped, a dead master is still replaced when its lease expires.
+        // If this input is dropped, a dead master is still replaced when its lease (its time-limited permission to
+        // write) expires.
         let _full = self.mailbox.try_send(Input::Closed { connection: connection.id().0 });
     }
 }
@@ -283,8 +285,8 @@ async fn run_config_writer(
     disk: Arc<dyn Disk>,
     mut receiver: Receiver<(Vec<config::Change>, ReplySlot)>,
 ) {
-    // Failed changes are kept for the next write. Repeating the failed command changes nothing in memory, but the
-    // operator still expects it to be persisted.
+    // Changes that could not be written are kept for the next write. If the operator repeats the failed command, it
+    // yields no changes because the values are already in memory, but they must still reach the file.
     let mut unwritten: Vec<config::Change> = Vec::new();
     while let Some((changes, reply)) = receiver.recv().await {
         unwritten.retain(|old| changes.iter().all(|new| new.key != old.key));

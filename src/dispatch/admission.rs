@@ -20,10 +20,11 @@ use crate::remoting::{Connection, Gate, Request, RequestOutcome, Service, Ticket
 
 use super::latency::{Latencies, Rpc};
 
-/// Returns how many times the lane's remaining capacity one connection may occupy.
+/// Returns the factor for a connection's share of a lane: a connection may have in flight this many times the capacity
+/// that is still free in the lane.
 ///
 /// The factor is low for pulls, which are held for many seconds, and longer if the client does not read its responses.
-/// A single producer may use nearly the whole lane, because sends wait only for the disk.
+/// It is high for sends, which wait only for the disk, so a single producer may use nearly the whole lane.
 fn peer_share_factor(lane: Lane) -> usize {
     match lane {
         Lane::Fetch => 1,
@@ -41,8 +42,10 @@ pub struct LaneLimits {
 }
 
 impl LaneLimits {
-    /// Returns whether `peer_requests` requests of `bytes` each exceed `factor` times this remaining capacity. Greedy
-    /// connections thus share the lane, and a connection's first request never exceeds its share.
+    /// Returns whether a connection exceeds its share, where `self` is the lane's free capacity. The connection has
+    /// `peer_requests` requests in flight, each assumed to have `bytes` bytes, and its share is `factor` times the free
+    /// capacity. The share shrinks as the lane fills, so busy connections leave capacity for others. A connection's
+    /// first request never exceeds its share.
     fn is_exceeded_by_peer(self, peer_requests: usize, bytes: usize, factor: usize) -> bool {
         peer_requests > 1
             && (peer_requests > self.requests.saturating_mul(factor)
@@ -53,11 +56,12 @@ impl LaneLimits {
 /// The limits of one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AdmissionLimits {
-    /// Java: `sendThreadPoolQueueCapacity` 10000.
+    /// Limits of the send lane. Java's counterpart is `sendThreadPoolQueueCapacity`, 10000 by default.
     pub send: LaneLimits,
-    /// Java: `pullThreadPoolQueueCapacity` 100000.
+    /// Limits of the fetch lane. Java's counterpart is `pullThreadPoolQueueCapacity`, 100000 by default.
     pub fetch: LaneLimits,
-    /// Java: 10000 to 1000000 in half a dozen pools.
+    /// Limits of the lane for all other requests. Java spreads them over several thread pools, whose queues hold 10000
+    /// to 1000000 requests each.
     pub control: LaneLimits,
 }
 

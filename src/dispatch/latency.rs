@@ -32,8 +32,8 @@ const STORED_CODES: [i32; 4] =
 /// Placeholder for any request or response code that Java does not define.
 const UNKNOWN_CODE: i32 = -1;
 
-/// The key of a latency histogram. All codes unknown to Java share one value, so the tables in `protocol::codes` bound
-/// the number of histograms regardless of what peers send.
+/// The key of a latency histogram. All codes that Java does not define share one value, so a peer cannot create an
+/// unbounded number of histograms by sending arbitrary codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rpc {
     /// The request code, or -1 if Java does not define it.
@@ -169,7 +169,8 @@ mod tests {
 
     const SUCCEEDED: RequestOutcome = RequestOutcome { response: 0, oneway: false, given_up: false, suspended: false };
 
-    /// Records one request and compares the whole table.
+    /// Records one request and checks that exactly one histogram exists, with one sample in `bucket`. `expected` is its
+    /// key: request name, response name, result label, and whether the request was a suspended long poll.
     fn check(code: i32, completion: RequestOutcome, took: Duration, expected: (&str, &str, &str, bool), bucket: usize) {
         let latencies = Latencies::default();
         latencies.record(Rpc::new(code, completion), took);

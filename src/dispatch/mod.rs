@@ -131,7 +131,8 @@ impl Dispatch {
         Dispatch { tasks: tasks.clone(), ..self.clone() }
     }
 
-    /// Returns a handle to the same table whose new ports pass each connection to `greeter` before serving it.
+    /// Returns a handle to the same table whose new ports pass each accepted connection to `greeter` before serving it.
+    /// A greeter handles the start of a connection, such as a TLS handshake.
     #[must_use]
     pub fn with_greeter(&self, greeter: Arc<dyn Greeter>) -> Dispatch {
         Dispatch { greeter: Some(greeter), ..self.clone() }
@@ -202,8 +203,8 @@ impl OpenPort {
         &self.status.counters
     }
 
-    /// Stops accepting and reading, sends the pending responses within the drain limit, and returns when the port is
-    /// closed.
+    /// Stops accepting connections and reading requests, and sends the pending responses for a limited time. Returns
+    /// when the port is closed.
     pub async fn close(self) {
         self.tasks.cancel();
         self.tasks.ended().await;

@@ -133,14 +133,16 @@ pub fn raise_file_limit() {
     let _refused = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// Below the ephemeral range, where any outgoing connection may take a port.
+/// The lowest port that can be claimed. The claimable ports lie below the ephemeral range, from which the kernel picks
+/// the ports of outgoing connections.
 const FIRST_PORT: u16 = 12_000;
 const PORT_COUNT: u16 = 16_000;
 
 /// The lock files of the ports that this process has claimed. They are released when it exits.
 static CLAIMED: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// Reserves the ports at the given distances from a base port until this process exits, and returns the base port.
+/// Reserves a set of ports until this process exits, and returns their base port. Each port is the base port plus one
+/// of the given numbers, so `[0, 1]` reserves the base port and the next one.
 ///
 /// A server on these ports may stop and restart. A bind test alone is not enough, because another process could find
 /// the port free in between. Each port therefore has a lock file that its owner keeps locked.

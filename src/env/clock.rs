@@ -7,8 +7,8 @@ pub trait Clock: Send + Sync {
     /// Milliseconds since the Unix epoch; may jump when the operator sets the clock.
     fn now_millis(&self) -> i64;
 
-    /// Microseconds since the Unix epoch, for measuring between processes of one machine; as exact as
-    /// [`Clock::now_millis`] where the clock has nothing finer.
+    /// Returns the microseconds since the Unix epoch, for measuring between processes of one machine. The default
+    /// implementation has only the precision of [`Clock::now_millis`].
     fn now_micros(&self) -> i64 {
         self.now_millis().saturating_mul(1_000)
     }

@@ -25,7 +25,7 @@ pub struct DirEntry {
     pub is_dir: bool,
     /// Size in bytes.
     pub len: u64,
-    /// Time of the last change, milliseconds since the Unix epoch (retention goes by it, as in Java).
+    /// Time of the last modification, in milliseconds since the Unix epoch. As in Java, it decides when a file expires.
     pub modified_millis: i64,
 }
 
@@ -40,7 +40,7 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// Used share between 0 and 1.
+    /// Returns the used fraction of the space, between 0 and 1.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "a ratio for thresholds in percent")]
     pub fn used_ratio(&self) -> f64 {
@@ -196,7 +196,8 @@ pub trait File: Send + Sync {
     /// Fills the buffer; an end of file before that is `UnexpectedEof`.
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// Like [`File::read_exact_at`] if all of it is in the page cache; `Ok(false)` when the device would be needed.
+    /// Reads like [`File::read_exact_at`] if the whole range is in the page cache. Otherwise returns `Ok(false)`
+    /// instead of waiting for the device.
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool>;
 
     /// Writes all of the buffer.

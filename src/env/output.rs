@@ -237,7 +237,7 @@ mod tests {
 
     use super::*;
 
-    /// Only guards against a hang; it does not test speed.
+    /// A generous timeout that only keeps a broken test from hanging.
     const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     /// A target that accepts one write per permit from the test, and reports what it received.

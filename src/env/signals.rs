@@ -9,7 +9,7 @@ pub fn ignores_hangup() -> bool {
     is_sighup_ignored(&status)
 }
 
-/// proc_pid_status(5): a mask in hexadecimal digits, whose lowest bit is signal 1, SIGHUP.
+/// Parses the `SigIgn` line of proc_pid_status(5), a hexadecimal mask whose lowest bit is signal 1, SIGHUP.
 fn is_sighup_ignored(status: &str) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

@@ -1,4 +1,4 @@
-//! The server's side of TLS, on ports that may take plaintext too.
+//! Server-side TLS, for ports that may also accept plaintext.
 
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -85,7 +85,7 @@ impl Certificate {
     }
 }
 
-/// TLS of one or more ports.
+/// The TLS mode and current certificate of one or more ports.
 #[derive(Debug)]
 pub struct Tls {
     mode: TlsMode,

@@ -15,18 +15,18 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// What this process uses now.
+    /// Returns the current usage of this process.
     ///
     /// # Errors
-    /// There is no `/proc` here.
+    /// `/proc` is not available.
     pub fn now() -> io::Result<Usage> {
         Usage::read("/proc/self/stat")
     }
 
-    /// What another process uses now.
+    /// Returns the current usage of another process.
     ///
     /// # Errors
-    /// There is no such process, or no `/proc` here.
+    /// The process does not exist, or `/proc` is not available.
     pub fn from_pid(pid: u32) -> io::Result<Usage> {
         Usage::read(&format!("/proc/{pid}/stat"))
     }
@@ -72,7 +72,7 @@ impl Usage {
 /// Start time, address space and file descriptor usage of this process.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ProcessInfo {
-    /// When it started, in seconds since 1970.
+    /// The start time in seconds since the Unix epoch.
     pub started: f64,
     /// Bytes of its address space.
     pub virtual_bytes: u64,
@@ -102,8 +102,8 @@ impl ProcessInfo {
     }
 }
 
-/// Field 22 is the start time in ticks since boot, and `btime` in /proc/stat is the boot time. Field 23 is the size of
-/// the address space.
+/// Returns the start time and the size of the address space. In proc_pid_stat(5), field 22 is the start time in ticks
+/// since boot and field 23 is the size. `btime` in /proc/stat is the boot time.
 fn parse_start_and_vsize(process_stat: &str, system_stat: &str, ticks_per_second: u64) -> Option<(f64, u64)> {
     let (_, after_name) = process_stat.rsplit_once(") ")?;
     let mut fields = after_name.split_ascii_whitespace().skip(22 - 3);
@@ -113,8 +113,8 @@ fn parse_start_and_vsize(process_stat: &str, system_stat: &str, ticks_per_second
     Some(((Duration::from_secs(booted) + since).as_secs_f64(), fields.next()?.parse().ok()?))
 }
 
-/// proc_pid_stat(5): fields 14 and 15 are user and system time, 20 threads, 24 resident pages; the name in field 2 may
-/// hold spaces.
+/// Parses proc_pid_stat(5). Fields 14 and 15 are user and system time, field 20 is the number of threads, and field 24
+/// is the number of resident pages. The name in field 2 may contain spaces.
 fn parse_usage(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<Usage> {
     let (_, after_name) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
@@ -127,12 +127,12 @@ fn parse_usage(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<Usa
     })
 }
 
-/// proc_pid_stat(5): field 3 is the state, Z of a zombie and X of a dead process.
+/// Checks the state in field 3 of proc_pid_stat(5), which is Z for a zombie and X for a dead process.
 fn is_zombie_or_dead(stat: &str) -> bool {
     stat.rsplit_once(") ").is_none_or(|(_, after_name)| after_name.starts_with(['Z', 'X']))
 }
 
-/// proc(5), smaps_rollup: the line "Pss:" in kB.
+/// Returns the value of the "Pss:" line of `smaps_rollup` (proc(5)), converted from kB to bytes.
 fn parse_pss(rollup: &str) -> Option<u64> {
     let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
     line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)

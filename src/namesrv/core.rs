@@ -1,4 +1,5 @@
-//! The pure state machine of the NameServer: turns a request into a response and effects.
+//! The pure state machine of the NameServer: turns a request into a response and effects (the file writes,
+//! notifications and log lines that the caller must carry out).
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -54,8 +55,8 @@ pub struct Core {
     table: Table,
     kv: KvConfig,
     settings: Settings,
-    /// Encoded route responses (105), valid for `route_cache_revision`. Every client requests the same topics every 30
-    /// s.
+    /// Encoded responses to GET_ROUTEINFO_BY_TOPIC, valid while the table's revision equals `route_cache_revision`.
+    /// Every client requests the same topics every 30 s.
     route_cache: HashMap<String, Bytes>,
     route_cache_revision: u64,
 }
@@ -73,7 +74,7 @@ impl Core {
         }
     }
 
-    /// Brokers and topics.
+    /// Returns the table of brokers and topics.
     #[must_use]
     pub fn table(&self) -> &Table {
         &self.table

@@ -2,10 +2,11 @@
 //! registrant is the new one.
 //!
 //! ```text
-//! a master registers (103), another address holds id 0, and neither state version is newer
-//!   --> ask the holder for its master (906):  unreachable, or no longer a master --> the registrant replaces it
-//!                                             no response --> the holder stays, and the registrant retries
-//!   --> ask both for uptime and commit log length (28):
+//! a master registers, another address holds id 0, and neither state version is newer
+//!   --> query the holder for its master (EXCHANGE_BROKER_HA_INFO):
+//!           unreachable, or no longer a master --> the registrant replaces it
+//!           no response --> the holder stays, and the registrant retries
+//!   --> query both for uptime and commit log length (GET_BROKER_RUNTIME_INFO):
 //!           similar uptime --> the longer log wins     otherwise, or with equal logs --> the longer uptime wins
 //! ```
 //!
@@ -175,8 +176,9 @@ mod tests {
     const MINUTE: &str = "[ 0 days, 0 hours, 1 minutes, 0 seconds ]";
     const SECOND: &str = "[ 0 days, 0 hours, 0 minutes, 1 seconds ]";
 
-    /// Checks whether `one` wins and for which reason, with each master as the holder in turn. `one` has the lower
-    /// address.
+    /// Checks the decision with each master as the holder in turn. A master is a tuple of its uptime text and its
+    /// commit log's end offset, and `one` has the lower address. `one_wins` is whether `one` is expected to win, and
+    /// `reason` is the expected criterion.
     fn check(one: (&str, Option<u64>), other: (&str, Option<u64>), expected: bool, reason: Reason) {
         let master_stats = |(uptime, log_end): (&str, _)| MasterStats { uptime: parse_uptime(uptime), log_end };
         let (one, other) = (("h1:1", master_stats(one)), ("h2:1", master_stats(other)));

@@ -9,7 +9,8 @@ use crate::protocol::codes::response;
 use crate::protocol::headers::HeaderError;
 use crate::protocol::json::JsonError;
 
-/// A request that is refused, with Java's code ([`Error::code`]) and its remark (`Display`).
+/// The error for a refused request. Its response has the code that Java uses ([`Error::code`]), and the `Display` text
+/// as its remark.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The request code is not supported; the remark is Java's.
@@ -56,7 +57,7 @@ pub enum Error {
         address: String,
         /// The reason why the registered master wins.
         reason: Reason,
-        /// The registrant's log is shorter.
+        /// Whether the master that tried to register has a shorter commit log than the registered one.
         has_less: bool,
     },
     /// Two masters have the same broker name, and one of them does not respond to queries.
@@ -163,15 +164,15 @@ impl Error {
     }
 }
 
-/// Why a NameServer does not start.
+/// An error that prevents a NameServer from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The key-value configuration is there but cannot be read.
+    /// The key-value configuration file exists but cannot be read.
     #[error("kvConfigPath {}: {reason}; repair the file, or move it away to start without key-value configuration", path.display())]
     KvConfig {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The read or parse error.
         reason: String,
     },
 }

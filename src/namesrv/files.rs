@@ -29,7 +29,7 @@ const CHANGED_MESSAGE: &str = "another NameServer of this machine has changed th
 pub(super) enum File {
     /// `kvConfigPath`, in Java's format.
     KeyValues,
-    /// The list of broker names closed by `mqadmin wipeWritePerm`; Java has no such file.
+    /// The list of broker names made read-only by `mqadmin wipeWritePerm`. Java has no such file.
     Unwritable,
 }
 

@@ -6,8 +6,11 @@
 //! connection closed, scan timer ------------------------------+  key-value configuration, settings
 //!                                                             |
 //!                                     queries to two masters with one name (duplicate_master)
-//!                                     two small files on the I/O pool (files); notifications (905) to brokers (push)
+//!                                     two small files on the I/O pool (files); notifications to brokers (push)
 //! ```
+//!
+//! The scan timer removes brokers whose heartbeat has timed out. The notifications are NOTIFY_MIN_BROKER_ID_CHANGE
+//! requests.
 //!
 //! Invariants: one task owns the state, so a decision and its consequences are one atomic step. The response to a
 //! change of the key-value configuration or of a write permission is sent after the change is on disk. Every request

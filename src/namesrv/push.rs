@@ -1,4 +1,5 @@
-//! Notifications to brokers that the lowest id of their group has changed (905, oneway).
+//! One-way NOTIFY_MIN_BROKER_ID_CHANGE requests, which notify brokers that the lowest broker id of their group (the
+//! brokers that share a broker name) has changed.
 //!
 //! Delivery is best effort, as in Java, because brokers also poll their group's members every second.
 
@@ -15,7 +16,7 @@ use crate::remoting::{Client, Transport};
 
 /// Maximum number of queued notifications; further ones are dropped and logged.
 const WAITING_MAX: usize = 256;
-/// Java gives each push 300 ms.
+/// Timeout of one notification, the same as in Java.
 const PUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub(super) struct Pusher {
@@ -30,7 +31,7 @@ impl Pusher {
     }
 }
 
-/// Starts the task that pushes; it ends with `tasks`.
+/// Starts the task that sends the notifications. It ends when `tasks` is cancelled.
 pub(super) fn start(env: &Env, transport: &Arc<Transport>, tasks: &Tasks, owner: &Arc<str>) -> Pusher {
     let client = Client::new(owner, transport, Arc::clone(&env.clock), tasks, None);
     let (queue, changes) = mailbox::bounded(WAITING_MAX);

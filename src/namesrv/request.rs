@@ -76,7 +76,7 @@ pub enum TopicsRequest {
     ByCluster(String),
     /// GET_SYSTEM_TOPIC_LIST_FROM_NS (304).
     System,
-    /// The three unit topic lists (311, 312, 313).
+    /// GET_UNIT_TOPIC_LIST (311), GET_HAS_UNIT_SUB_TOPIC_LIST (312) or GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST (313).
     ByUnit(UnitTopics),
     /// REGISTER_TOPIC_IN_NAMESRV (217).
     Register {
@@ -89,7 +89,7 @@ pub enum TopicsRequest {
     Delete {
         /// The topic.
         topic: String,
-        /// All clusters when absent.
+        /// The cluster to delete the topic from, or `None` for all clusters.
         cluster: Option<String>,
     },
     /// WIPE_WRITE_PERM_OF_BROKER (205) or ADD_WRITE_PERM_OF_BROKER (327).
@@ -142,10 +142,11 @@ pub struct BrokerAddress {
     pub address: String,
 }
 
-/// Reads a request.
+/// Parses a request.
 ///
 /// # Errors
-/// An unknown code, a missing or malformed field, a body that cannot be read or whose checksum is wrong.
+/// Fails on an unknown request code, a missing or malformed field, or a body that cannot be parsed or has a wrong
+/// checksum.
 pub fn parse(command: &Command) -> Result<Request, Error> {
     match command.code {
         code::GET_ROUTEINFO_BY_TOPIC => return parse_route(command),

@@ -1,4 +1,7 @@
-//! The I/O half of the NameServer: one task that owns the core and receives requests from the port's connections.
+//! The I/O half of the NameServer: one task, the owner task, holds the pure state machine (`Core`), receives requests
+//! from the port's connections, and carries out the resulting effects (file writes, notifications and log lines).
+//!
+//! When two masters register the same broker name, the "holder" is the one that is already registered.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -172,7 +175,7 @@ impl Handle {
         !self.mailbox.is_closed()
     }
 
-    /// Brokers and topics known now.
+    /// Returns the current numbers of brokers and topics.
     #[must_use]
     pub fn route_counts(&self) -> RouteCounts {
         RouteCounts {
@@ -359,7 +362,8 @@ impl NameServerTask {
 
     fn process(&mut self, QueuedRequest { request, reply, connection }: QueuedRequest) {
         let is_registration = matches!(request, request::Request::Broker(BrokerRequest::Register(_)));
-        // Deleting a topic and closing a broker for writes work without a disk, as they do in Java.
+        // Only key-value requests fail if the file cannot be written. Deleting a topic and wiping a broker's write
+        // permission still succeed, as they do in Java.
         let needs_disk = matches!(request, request::Request::KeyValue(_));
         let mut effects = Effects::default();
         let outcome = self.core.handle(request, connection.id(), self.env.clock.monotonic(), &mut effects);

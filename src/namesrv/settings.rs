@@ -1,4 +1,4 @@
-//! The settings of a NameServer that tools may read and change (318, 319).
+//! The settings of a NameServer that admin tools may read (GET_NAMESRV_CONFIG) and change (UPDATE_NAMESRV_CONFIG).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use super::table::Rules;
 use crate::config::Value;
 use crate::config::keys::Section;
 
-/// Keys that Java's `DefaultRequestProcessor` never lets anybody change from outside.
+/// Keys that can never be changed remotely, as in Java's `DefaultRequestProcessor`.
 const BLACK_LIST: [&str; 4] = ["configBlackList", "configStorePath", "kvConfigPath", "rocketmqHome"];
 
 /// The current settings. A remote change lasts until the next restart, because the operator's configuration file is
@@ -19,9 +19,9 @@ pub struct Settings {
     pub rules: Rules,
     /// `scanNotActiveBrokerInterval`: interval of the scan for expired brokers. Default 5 s.
     pub scan_interval: Duration,
-    /// `configBlackList`: keys that may not be changed, besides Java's four.
+    /// `configBlackList`: keys that may not be changed remotely, in addition to the four that are always protected.
     pub black_list: Vec<String>,
-    /// Every key with its value, those that can change and those that cannot.
+    /// The configuration reported to admin tools: every key with its value, whether or not it can change at run time.
     pub shown: BTreeMap<String, String>,
 }
 
@@ -83,17 +83,17 @@ impl Settings {
         Ok(())
     }
 
-    /// Java's properties text, `key=value` by line (319).
+    /// Formats the settings as Java properties text, one `key=value` per line, for GET_NAMESRV_CONFIG.
     #[must_use]
     pub fn to_properties(&self) -> String {
         self.shown.iter().map(|(key, value)| format!("{key}={value}\n")).collect()
     }
 }
 
-/// Reads Java's properties text as tools send it: `key=value` by line.
+/// Parses Java properties text as admin tools send it, one `key=value` per line.
 ///
 /// # Errors
-/// Not UTF-8, or a line without `=`.
+/// Fails if the body is not UTF-8 or a line has no `=`.
 pub fn parse_properties(body: &[u8]) -> Result<BTreeMap<String, String>, Error> {
     let text = std::str::from_utf8(body).map_err(|_| Error::NotProperties { line: 0 })?;
     let mut properties = BTreeMap::new();

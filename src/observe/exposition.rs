@@ -1,9 +1,12 @@
-//! The response to one scrape, rendered while it is read.
+//! Rendering of a `/metrics` response, chunk by chunk while the client reads it.
 //!
-//! The exporter cannot remove a series, and it copies all series of a recorder to render them. So whatever belongs to a
-//! broker, port, topic or group is recorded in short-lived recorders: each takes a slice of one family, is rendered,
-//! and is dropped. Families stay contiguous, as both formats require, and a response of any size needs the memory of
-//! one slice.
+//! A family is all series with one metric name. A recorder is the series store of `metrics-exporter-prometheus` (the
+//! exporter). A recorder cannot remove a series, and rendering copies all its series. Series of brokers, ports, topics
+//! and groups therefore go into short-lived recorders. Each takes a slice (a limited number of series) of one family,
+//! is rendered, and is dropped.
+//!
+//! The series of a family stay contiguous, as both output formats require, and a response of any size needs only the
+//! memory of one slice.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -16,10 +19,12 @@ use metrics_exporter_prometheus::{LabelSet, PrometheusBuilder, PrometheusRecorde
 use super::catalogue::{self, BASE_LABELS, Family, Kind};
 use super::recorder::{self, METADATA, ProcessMetrics};
 
-/// A chunk of the response ends after the source that reaches this size. Other tasks run between chunks.
+/// Target size of a response chunk. A chunk ends when a source's samples have made it at least this large. Other tasks
+/// run between chunks.
 const CHUNK_BYTES: usize = 32 * 1024;
 
-/// Series in one short-lived recorder. Rendering them does not yield, so this bounds the delay for other tasks.
+/// Maximum number of series in one short-lived recorder. Rendering them does not yield, so this bounds the delay for
+/// other tasks.
 const SLICE_SERIES_MAX: usize = 128;
 
 /// The format of a response.
@@ -37,7 +42,7 @@ pub enum Format {
 pub struct OwnerLabels(Arc<[Label]>);
 
 impl OwnerLabels {
-    /// With the values of [`BASE_LABELS`].
+    /// Creates the labels from their values, given in the order of [`BASE_LABELS`].
     #[must_use]
     pub fn new(values: [&str; BASE_LABELS.len()]) -> OwnerLabels {
         let label = |(name, value): (_, &str)| recorder::label(name, SharedString::from_shared(value.into()));
@@ -54,7 +59,7 @@ pub struct Exposition {
     family: &'static Family,
     /// Whether the family's `# HELP` and `# TYPE` lines are in the output.
     has_header: bool,
-    /// The samples that are not rendered yet, and their number.
+    /// The recorder with the samples that are not rendered yet, and their number.
     slice: Option<(PrometheusRecorder, usize)>,
     output: Output,
 }
@@ -64,20 +69,22 @@ pub struct Exposition {
 pub struct Buckets<'a, B> {
     /// Upper bounds, ascending.
     pub bounds: &'a [B],
-    /// The count of each bucket, not cumulative, and one more for values above all bounds.
+    /// The count of each bucket, not cumulative, followed by the count of values above all bounds.
     pub counts: &'a [u64],
     /// Sum of all values.
     pub sum: f64,
 }
 
 impl Exposition {
-    /// Whether one of these families is being collected. A source with many samples checks this before it iterates.
+    /// Returns whether one of these families is being collected. A source with many samples checks this before it
+    /// iterates.
     #[must_use]
     pub fn wants(&self, families: &[&'static Family]) -> bool {
         families.iter().any(|family| std::ptr::eq(*family, self.family))
     }
 
-    /// Adds a gauge, or a counter with a whole value. `labels` are the values of the family's own labels, in its order.
+    /// Adds a sample of a gauge, or of a counter with an integer value. `labels` are the values of the family's own
+    /// labels, in the order in which the family lists them.
     pub fn add(&mut self, family: &'static Family, owner: Option<&OwnerLabels>, labels: &[&str], value: f64) {
         debug_assert!(family.kind != Kind::Histogram, "{} has buckets", family.name);
         if !self.wants(&[family]) {
@@ -107,7 +114,8 @@ impl Exposition {
         }
     }
 
-    /// Adds a histogram. A recorder takes only raw samples, so this uses the exporter's formatting functions.
+    /// Adds a histogram whose values are already counted into buckets. A recorder accepts only individual values, so
+    /// this calls the exporter's formatting functions directly.
     pub fn histogram<B: Display>(
         &mut self,
         family: &'static Family,
@@ -183,7 +191,8 @@ impl Output {
     }
 }
 
-/// The line in OpenMetrics, if it differs: a counter's header has no `_total`, and a bucket's bound is a float.
+/// Returns the OpenMetrics form of a line, or `None` if it is the same. In OpenMetrics, a counter's header has no
+/// `_total`, and a bucket's bound is a float.
 fn open_metrics_line(line: &str) -> Option<String> {
     if let Some(header) = line.strip_prefix("# ") {
         let (keyword, rest) = header.split_once(' ')?;
@@ -191,7 +200,7 @@ fn open_metrics_line(line: &str) -> Option<String> {
         return Some(format!("# {keyword} {} {rest}", name.strip_suffix("_total")?));
     }
     line.split_once('{').filter(|(name, _)| name.ends_with("_bucket"))?;
-    // `le` is the last label.
+    // The bucket's bound is the value of `le`, which is the last label.
     let (series, value) = line.rsplit_once("\"} ")?;
     let (_, bound) = series.rsplit_once('"')?;
     bound.bytes().all(|byte| byte.is_ascii_digit()).then(|| format!("{series}.0\"}} {value}"))

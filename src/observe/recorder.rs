@@ -1,4 +1,5 @@
-//! Recording through the `metrics` crate: keys made from the catalogue, and the long-lived recorder of a container.
+//! Recording of metrics through the `metrics` crate: builds series keys from the catalogue, and holds a container's
+//! long-lived recorder. A recorder stores series; "the exporter" is `metrics-exporter-prometheus`, which implements it.
 //!
 //! No recorder is installed globally, so several containers can share a process with each other and with an application
 //! that has its own metrics.
@@ -12,19 +13,20 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusRecorder
 use super::catalogue::{self, Family, Kind, Scope};
 use crate::env::{Env, TaskKind};
 
-/// The exporter keeps the raw samples of a histogram until its next upkeep or rendering.
+/// Interval between calls of the exporter's `run_upkeep`, which counts a histogram's raw samples into its buckets.
+/// Until then, or until the next rendering, the exporter keeps the samples in memory.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Every registration needs this; the exporter ignores it.
+/// Metadata that the `metrics` crate requires to register a series. The exporter ignores it.
 pub(super) static METADATA: Metadata<'static> = Metadata::new(module_path!(), Level::INFO, None);
 
-/// A label whose value the exporter renders exactly.
+/// Creates a label, escaped so that the exporter renders its value correctly.
 pub(super) fn label(name: &'static str, value: SharedString) -> Label {
-    // The exporter treats two backslashes as one that is already escaped, so double each of them.
+    // The exporter treats a pair of backslashes as one that is already escaped, so double every backslash.
     if value.contains('\\') { Label::new(name, value.replace('\\', "\\\\")) } else { Label::new(name, value) }
 }
 
-/// The key of one series: the `base` labels, then the family's own labels with these values.
+/// Returns the key of one series: the `base` labels, followed by the family's own labels with these values.
 pub(super) fn key(family: &Family, base: &[Label], values: impl ExactSizeIterator<Item = SharedString>) -> Key {
     debug_assert_eq!(family.labels.len(), values.len(), "labels of {}", family.name);
     debug_assert_eq!(family.scope == Scope::Process, base.is_empty(), "base labels of {}", family.name);
@@ -42,8 +44,8 @@ pub(super) fn describe(recorder: &PrometheusRecorder, family: &Family) {
     }
 }
 
-/// Built on first use: the first recorder of a process calibrates a clock for up to 200 ms, which must not delay a
-/// start.
+/// A recorder that is built on first use. Building the first recorder of a process calibrates a clock for up to 200 ms,
+/// which must not delay startup.
 type LazyRecorder = LazyLock<PrometheusRecorder, Box<dyn FnOnce() -> PrometheusRecorder + Send>>;
 
 /// The series that live as long as the container. A series cannot be removed from a recorder, so label values must come
@@ -54,7 +56,8 @@ type LazyRecorder = LazyLock<PrometheusRecorder, Box<dyn FnOnce() -> PrometheusR
 pub struct ProcessMetrics(Option<Arc<LazyRecorder>>);
 
 impl ProcessMetrics {
-    /// `histograms` has the upper bucket bounds of every histogram family that will be recorded.
+    /// Creates the recorder. `histograms` lists the upper bucket bounds of every histogram family that will be
+    /// recorded.
     #[must_use]
     pub fn new(histograms: Vec<(&'static Family, Vec<f64>)>) -> ProcessMetrics {
         let build = move || {
@@ -94,19 +97,19 @@ impl ProcessMetrics {
         }));
     }
 
-    /// The counter with these values of the family's labels.
+    /// Returns the family's counter with these label values.
     pub fn counter(&self, family: &Family, labels: &[SharedString]) -> Counter {
         debug_assert_eq!(family.kind, Kind::Counter, "{}", family.name);
         self.register(family, labels, PrometheusRecorder::register_counter).unwrap_or_else(Counter::noop)
     }
 
-    /// The gauge with these values of the family's labels.
+    /// Returns the family's gauge with these label values.
     pub fn gauge(&self, family: &Family, labels: &[SharedString]) -> Gauge {
         debug_assert_eq!(family.kind, Kind::Gauge, "{}", family.name);
         self.register(family, labels, PrometheusRecorder::register_gauge).unwrap_or_else(Gauge::noop)
     }
 
-    /// The histogram with these values of the family's labels.
+    /// Returns the family's histogram with these label values.
     pub fn histogram(&self, family: &Family, labels: &[SharedString]) -> Histogram {
         debug_assert_eq!(family.kind, Kind::Histogram, "{}", family.name);
         self.register(family, labels, PrometheusRecorder::register_histogram).unwrap_or_else(Histogram::noop)
@@ -122,7 +125,7 @@ impl ProcessMetrics {
         Some(register(recorder, &key(family, &[], labels.iter().cloned()), &METADATA))
     }
 
-    /// All series in the exporter's text format.
+    /// Renders all series in the exporter's text format.
     pub(super) fn render(&self) -> String {
         self.0.as_ref().map(|recorder| recorder.handle().render()).unwrap_or_default()
     }

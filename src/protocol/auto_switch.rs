@@ -28,13 +28,13 @@ const TRANSFER_HEADER_BYTES: usize = 36;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SlaveFrame {
-    /// The slave's handshake. A Java slave repeats it when the response is late.
+    /// The slave's handshake. A Java slave sends it again when the master's response is late.
     Hello {
         /// The broker id that the Controller assigned to the slave.
         broker: BrokerId,
         /// `syncFromLastFile`: a slave with an empty commit log replicates only the newest file.
         from_last_file: bool,
-        /// `asyncLearner`.
+        /// `asyncLearner`: the slave only replicates, and never joins the SyncStateSet.
         is_learner: bool,
     },
     /// The max offset of the slave's commit log.

@@ -14,11 +14,11 @@ const FIXED_FIELDS_BYTES: usize = 22;
 /// One message of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchMessage<'b> {
-    /// The user's flag.
+    /// An application-defined flag, which the broker does not interpret.
     pub flag: i32,
     /// Body.
     pub body: &'b [u8],
-    /// Properties as they will be stored.
+    /// The encoded properties, in the form in which they will be stored.
     pub properties: &'b [u8],
 }
 
@@ -30,11 +30,11 @@ pub enum BatchError {
     Length {
         /// Which message, counted from 0.
         index: usize,
-        /// Which length.
+        /// The name of the invalid length field.
         field: &'static str,
         /// The length as read.
         length: i64,
-        /// Bytes left for it.
+        /// The bytes that were available for that field's data.
         left: usize,
     },
 }

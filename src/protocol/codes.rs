@@ -37,8 +37,8 @@ pub mod own {
     /// A replica whose commit log will not start at the beginning requests the max offsets of the queues
     /// (body/queue_ends.rs).
     pub const QUEUE_ENDS: i32 = 990_102;
-    /// A returning master asks a slave to stop being acting master, and receives the slave's in-flight messages
-    /// (broker/ha/acting_master/handler/step_down.rs).
+    /// A returning master asks a slave to stop being acting master, and receives the slave's in-flight (popped but
+    /// unacknowledged) messages (broker/ha/acting_master/handler/step_down.rs).
     pub const STEP_DOWN: i32 = 990_103;
 
     /// Former name of [`STEP_DOWN`].
@@ -51,7 +51,8 @@ pub mod own {
 codes! {
     /// Request codes (Java: `RequestCode`).
     request,
-    /// The Java name of a request code; `None` for a number Java does not know, so that metric labels stay bounded.
+    /// Returns the Java name of a request code, or `None` if Java does not define the code. Metric labels use this
+    /// name, which keeps their number bounded.
     request_name {
         SEND_MESSAGE = 10,
         PULL_MESSAGE = 11,
@@ -309,13 +310,13 @@ pub mod version {
     /// Former name of [`CURRENT`].
     #[deprecated(note = "renamed to `CURRENT`")]
     pub const OURS: i32 = CURRENT;
-    /// First version whose consumers respond to request 221.
+    /// First version whose consumers respond to GET_CONSUMER_STATUS_FROM_CLIENT.
     pub const V3_0_7_SNAPSHOT: i32 = 28;
-    /// First version whose consumers send `maxReconsumeTimes` with a message they give back.
+    /// First version whose consumers include `maxReconsumeTimes` when they send a message back for a retry.
     pub const V3_4_9: i32 = 121;
     /// The version that every Go client sends.
     pub const V4_5_2: i32 = 317;
-    /// Newest version that leaves `_UNIQUE_KEY_QUERY` out of the signed content.
+    /// Newest version that omits `_UNIQUE_KEY_QUERY` from the content that an ACL signature covers.
     pub const V4_9_3: i32 = 399;
     /// First version that reads a route with quoted broker ids.
     pub const V4_9_4: i32 = 401;
@@ -351,15 +352,15 @@ pub mod version {
 /// response. A Java broker reads that of a request only to recognize C++ clients (request 222) and to print it in
 /// connection lists.
 pub mod language {
-    /// Java, and what an absent language means.
+    /// Java. This is also the default when a header has no language.
     pub const JAVA: u8 = 0;
-    /// C++: its clients get reset offsets as a list.
+    /// C++. Its clients expect the offsets of an offset reset as a list instead of a map.
     pub const CPP: u8 = 1;
     /// Any language that has no number of its own.
     pub const OTHER: u8 = 7;
     /// Go.
     pub const GO: u8 = 9;
-    /// Rust: this container.
+    /// Rust, which mqcontainer reports.
     pub const RUST: u8 = 12;
 
     const NAMES: [&str; 14] = [
@@ -367,13 +368,13 @@ pub mod language {
         "NODE_JS",
     ];
 
-    /// The enum name JSON headers carry; a number Java does not know is `OTHER`.
+    /// Returns the Java enum name, as used in JSON headers. An unknown number gives `OTHER`.
     #[must_use]
     pub fn name(number: u8) -> &'static str {
         NAMES.get(usize::from(number)).copied().unwrap_or("OTHER")
     }
 
-    /// The number behind an enum name; an unknown name is [`OTHER`].
+    /// Returns the number for a Java enum name. An unknown name gives [`OTHER`].
     #[must_use]
     pub fn number(name: &str) -> u8 {
         NAMES.iter().position(|known| *known == name).and_then(|position| u8::try_from(position).ok()).unwrap_or(OTHER)

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-/// Which of the two header codecs a frame uses (the high byte of its second word).
+/// The encoding of a frame's header, given by the byte that follows the frame length.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Serialization {
     /// `SerializeType.JSON`, 0.
@@ -39,7 +39,7 @@ pub struct Command {
     pub ext: ExtFields,
     /// The body.
     pub body: Body,
-    /// The header codec this frame came in or goes out with.
+    /// The header encoding with which this command was received or will be sent.
     pub serialization: Serialization,
 }
 
@@ -80,7 +80,7 @@ impl Body {
         }
     }
 
-    /// Whether there is no byte in it.
+    /// Returns whether the body is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -250,7 +250,7 @@ impl ExtFields {
         }
     }
 
-    /// Drops the field opened last.
+    /// Discards the field started by `begin_field`, which has no value yet.
     pub(super) fn abandon_field(&mut self) {
         if let Some(last) = self.spans.pop() {
             self.text.truncate(last.name.0 as usize);
@@ -327,14 +327,14 @@ impl Field<'_> {
     }
 }
 
-/// A frame is at most 16 MiB, so positions fit in 32 bits.
+/// Converts a range to 32-bit positions. They fit because a frame is at most 16 MiB.
 fn narrow_range(range: Range<usize>) -> (u32, u32) {
     debug_assert!(range.end <= u32::MAX as usize, "{range:?} of a header");
     (range.start as u32, range.end as u32)
 }
 
 impl PartialEq for ExtFields {
-    /// Equal as maps: the order of fields does not count.
+    /// Compares the fields as maps, ignoring their order.
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().all(|(name, value)| other.get(name) == Some(value))
     }

@@ -2,7 +2,7 @@
 
 use super::java_hash;
 
-/// The expression type of tags; every other type needs the message itself.
+/// The expression type for tag filters. Other types, such as SQL92, cannot be evaluated from the tag hash code alone.
 const TAG: &str = "TAG";
 
 /// Maximum number of tags in one expression.
@@ -24,7 +24,7 @@ pub enum FilterError {
 pub enum TagFilter {
     /// Every message.
     All,
-    /// Messages with one of these codes, in ascending order.
+    /// Matches messages whose tag hash code is in this list, which is sorted in ascending order.
     Codes(Vec<i64>),
 }
 

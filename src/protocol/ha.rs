@@ -1,19 +1,20 @@
-//! Replication frames on a broker's HA port. Numbers are big-endian, and only the handshakes carry a magic number and a
-//! version.
+//! Replication frames on a broker's HA port. Numbers are big-endian, and only the handshakes carry a magic number
+//! (`GREETING`) and a version. The slave's handshake is `Hello`, and the master's is `Welcome`. In a DLedger group, the
+//! leader takes the master's side and each follower the slave's.
 //!
 //! ```text
 //! Java's DefaultHAService (static master and slave):
 //!   slave  -> master   offset i64                        the first requests a start offset; later ones acknowledge
 //!   master -> slave    offset i64 | length i32 | bytes   length 0 is a heartbeat
-//! Between mqcontainer brokers, after a handshake that no Java slave can send (its first number is never negative):
+//! Between mqcontainer brokers (the handshake starts with a negative number, which a Java slave never sends):
 //!   slave  -> master   GREETING i32 | version u16 | remoting port u16 (or 0) | broker id i64 | max offset i64
 //!   master -> slave    GREETING i32 | version u16 | count u16 | max offset i64 | count x (epoch i32 | start i64)
 //!   afterwards as above, with an epoch before each offset:
 //!   slave  -> master   epoch i32 | offset i64
 //!   master -> slave    epoch i32 | offset i64 | length i32 | bytes
 //! In a DLedger group the handshakes have version 2 and more fields (the leader's come before its epochs):
-//!   member -> leader   .. | term i32
-//!   leader -> member   .. | term i32 | remoting port u16 | address 16 bytes (IPv6, or IPv4-mapped)
+//!   follower -> leader   .. | term i32
+//!   leader -> follower   .. | term i32 | remoting port u16 | address 16 bytes (IPv6, or IPv4-mapped)
 //! In Controller mode the term is the master epoch, a learner sets the top bit of its version, and a frame is added:
 //!   master -> slave    -1 i32 | confirm offset i64 | 0 i32      consumers may read up to this offset
 //! ```
@@ -50,7 +51,7 @@ pub const HELLO_TERM_BYTES: usize = 4;
 /// Size of the fixed first part of a master's handshake.
 pub const WELCOME_BYTES: usize = 16;
 
-/// Size of the leader information in a master's handshake of version 2.
+/// Size of the whole `LeaderInfo` (term, port and IP address) in a master's handshake of version 2.
 pub const WELCOME_TERM_BYTES: usize = 22;
 
 /// Size of one epoch in a handshake.
@@ -129,7 +130,7 @@ pub struct Welcome {
     pub end: PhysicalOffset,
     /// The master's epochs, oldest first.
     pub epochs: Vec<Epoch>,
-    /// The leader's term and remoting address. Only a handshake of version 2 has them.
+    /// The `LeaderInfo`: the leader's term and remoting address. Only a handshake of version 2 has it.
     pub reign: Option<LeaderInfo>,
 }
 
@@ -138,7 +139,7 @@ pub struct Welcome {
 pub struct LeaderInfo {
     /// The term in which the sender is leader.
     pub term: Term,
-    /// The leader's remoting address, from which followers fetch metadata tables.
+    /// The leader's remoting address, where it serves requests. Followers fetch metadata tables from it.
     pub requests: SocketAddr,
 }
 
@@ -259,8 +260,8 @@ impl Welcome {
         bytes
     }
 
-    /// The number of epochs that follow the first [`WELCOME_BYTES`], and whether [`WELCOME_TERM_BYTES`] come before
-    /// them.
+    /// Parses the fixed part of the handshake. Returns the number of epochs that follow, and whether a `LeaderInfo` of
+    /// [`WELCOME_TERM_BYTES`] precedes them.
     ///
     /// # Errors
     /// [`FrameError::Version`] or [`FrameError::Greeting`].

@@ -1,6 +1,6 @@
 //! Java's `String.hashCode`, which is on disk (tags codes, index keys) and on the wire (subscriptions).
 
-/// `String.hashCode`: over UTF-16 units.
+/// Computes Java's `String.hashCode`, which hashes UTF-16 code units.
 #[must_use]
 pub fn string_hash(text: &str) -> i32 {
     extend(0, text)
@@ -28,14 +28,14 @@ pub fn tags_code(tags: Option<&str>) -> i64 {
     tags.map_or(0, |tags| i64::from(string_hash(tags)))
 }
 
-/// The key hash of an index file: `abs(hash("topic#key"))`, 0 for the one number without an absolute value
-/// (`IndexFile.indexKeyHashMethod`).
+/// Returns the hash under which an index file stores a key: `abs(hash("topic#key"))`, or 0 if the hash is `i32::MIN`
+/// (Java: `IndexFile.indexKeyHashMethod`).
 #[must_use]
 pub fn index_key_hash(topic: &str, key: &str) -> i32 {
     index_key_hash_of(topic, [key])
 }
 
-/// The key hash of a key that consists of these parts.
+/// Like `index_key_hash`, for a key that is the concatenation of `parts`.
 #[must_use]
 pub fn index_key_hash_of<'k>(topic: &str, parts: impl IntoIterator<Item = &'k str>) -> i32 {
     let hash = parts.into_iter().fold(extend(string_hash(topic), "#"), extend);

@@ -1,21 +1,22 @@
-//! Text of `java.util.Properties`: the bodies of 25, 26, 318, 319 and Java's `.conf` files.
+//! The text format of `java.util.Properties`, used in Java's `.conf` files and in the requests that read or update the
+//! configuration of a broker or NameServer.
 //!
-//! Comments start with `#` or `!`; the key ends at the first `=`, `:` or blank that is not escaped; a backslash
-//! escapes, also the end of a line; `\uXXXX` is a UTF-16 unit. Unlike Java's reader, which takes bytes as Latin-1,
-//! other characters stay themselves.
+//! Comments start with `#` or `!`. A key ends at the first unescaped `=`, `:` or whitespace. A backslash escapes the
+//! next character, and continues the entry if it ends a line. `\uXXXX` is a UTF-16 code unit. Non-ASCII characters are
+//! kept as they are, whereas Java decodes the bytes as Latin-1.
 
 /// A `\u` that is not followed by four hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: \\u is not followed by four hex digits")]
 pub struct MalformedEscape {
-    /// Number of the (first physical) line, counted from 1.
+    /// The line on which the entry starts, counted from 1.
     pub line: usize,
 }
 
-/// The pairs in the order of the text; of equal keys the last one counts.
+/// Returns all key-value pairs in the order of the text. If a key occurs twice, the caller should use the last value.
 ///
 /// # Errors
-/// An escape cannot be read.
+/// A `\u` escape is malformed.
 pub fn parse(text: &str) -> Result<Vec<(String, String)>, MalformedEscape> {
     let pairs = entries(text, |character| matches!(character, ' ' | '\t' | '\u{c}')).map(|entry| {
         match (unescape(&entry.key), unescape(&entry.value)) {
@@ -26,7 +27,7 @@ pub fn parse(text: &str) -> Result<Vec<(String, String)>, MalformedEscape> {
     pairs.collect()
 }
 
-/// A key and its value, both still escaped, and the lines that they stand in, counted from 1.
+/// A key and its value, both still escaped, with the first and last line of the entry (counted from 1).
 pub(crate) struct Entry {
     pub key: String,
     pub value: String,
@@ -72,7 +73,7 @@ fn key_end(line: &str) -> usize {
 /// Returns the unescaped text and whether all escapes were valid. Invalid escapes and unpaired surrogates become
 /// U+FFFD.
 pub(crate) fn unescape(text: &str) -> (String, bool) {
-    // UTF-16, because two escapes may make one character.
+    // Collect UTF-16 code units, because two `\u` escapes can form one surrogate pair.
     let (mut units, mut is_valid, mut characters) = (Vec::with_capacity(text.len()), true, text.chars());
     while let Some(character) = characters.next() {
         let unescaped = match (character == '\\').then(|| characters.next()).flatten() {

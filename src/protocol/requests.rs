@@ -1,10 +1,10 @@
-//! Table of the supported requests: for each port and request code, the admission lane and the broker state that the
-//! request requires.
+//! Table of the supported requests: for each port and request code, the lane (a class of requests with its own
+//! admission limits) and the broker state that the request requires.
 //!
-//! Admission control takes the lane from this table. A broker that is pre-online, a slave or a DLedger follower rejects
-//! requests whose [`Requirement`] it does not meet. A new request needs a line here and one in its port's handler;
-//! `tests/integration/container/requests.rs` sends every code to every port and detects if either is missing. An
-//! unlisted code gets `REQUEST_CODE_NOT_SUPPORTED` with Java's remark.
+//! Admission control takes the lane from this table. A broker that is pre-online (started, but not yet serving
+//! clients), a slave or a DLedger follower rejects requests whose [`Requirement`] it does not meet. A new request needs
+//! a line here and one in its port's handler; `tests/integration/container/requests.rs` sends every code to every port
+//! and detects if either is missing. An unlisted code gets `REQUEST_CODE_NOT_SUPPORTED` with Java's remark.
 
 use super::codes::own;
 use super::codes::request::*;
@@ -181,7 +181,7 @@ table! {
         CHECK_CLIENT_CONFIG                      | Control | Nothing;
         GET_CONSUMER_LIST_BY_GROUP               | Control | Nothing;
 
-        // POP; acks have another lane than polls
+        // POP. Acks use another lane than long polls, so that waiting polls cannot block them.
         POP_MESSAGE                              | Fetch   | Lock;
         PEEK_MESSAGE                             | Fetch   | Lock;
         NOTIFICATION                             | Fetch   | Lock;
@@ -251,7 +251,7 @@ table! {
         CLEAN_EXPIRED_CONSUMEQUEUE               | Control | Nothing;
         DELETE_EXPIRED_COMMITLOG                 | Control | Nothing;
 
-        // Other brokers of its name, and the NameServer
+        // Requests from other brokers of the replica group, and from the NameServer
         GET_ALL_TOPIC_CONFIG                     | Control | Source;
         GET_ALL_SUBSCRIPTIONGROUP_CONFIG         | Control | Source;
         GET_ALL_CONSUMER_OFFSET                  | Control | Source;
@@ -390,9 +390,9 @@ mod tests {
             AUTH_GET_ACL,
             AUTH_LIST_ACL,
         ],
-        // Static topics, and what belongs to stores of RocksDB.
+        // Static topics, and requests specific to RocksDB stores.
         &[UPDATE_AND_CREATE_STATIC_TOPIC, CHECK_ROCKSDB_CQ_WRITE_PROGRESS, EXPORT_ROCKSDB_CONFIG_TO_JSON],
-        // Cold reads, timers.
+        // Flow control for cold data, and switching the timer engine.
         &[
             UPDATE_COLD_DATA_FLOW_CTR_CONFIG,
             REMOVE_COLD_DATA_FLOW_CTR_CONFIG,

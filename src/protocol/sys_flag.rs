@@ -1,37 +1,38 @@
-//! Bits of the several "sysFlag" numbers (`MessageSysFlag`, `PullSysFlag`, `TopicSysFlag`, `PermName`).
+//! Bit flags of messages, pull requests, topics and permissions (Java: `MessageSysFlag`, `PullSysFlag`, `TopicSysFlag`,
+//! `PermName`). The top-level constants are the bits of a message's `sysFlag`.
 
-/// Message: the body is compressed.
+/// The body is compressed.
 pub const COMPRESSED: i32 = 0x1;
-/// Message: several tags.
+/// The message has several tags.
 pub const MULTI_TAGS: i32 = 0x2;
-/// Message: the two transaction bits.
+/// Mask of the two bits that hold the transaction state.
 pub const TRANSACTION_MASK: i32 = 0xC;
-/// Message of no transaction.
+/// Transaction state: not a transactional message.
 pub const TRANSACTION_NONE: i32 = 0x0;
-/// Message prepared in a transaction.
+/// Transaction state: a half message, not yet committed or rolled back.
 pub const TRANSACTION_PREPARED: i32 = 0x4;
-/// Message committed by a transaction.
+/// Transaction state: committed.
 pub const TRANSACTION_COMMIT: i32 = 0x8;
-/// Message rolled back by a transaction.
+/// Transaction state: rolled back.
 pub const TRANSACTION_ROLLBACK: i32 = 0xC;
-/// Message: BORNHOST is an IPv6 address.
+/// The producer's address (born host) is IPv6.
 pub const BORN_HOST_V6: i32 = 0x10;
-/// Message: STOREHOST is an IPv6 address.
+/// The broker's address (store host) is IPv6.
 pub const STORE_HOST_V6: i32 = 0x20;
-/// Message: the body is a batch to unwrap.
+/// The body is a batch that the consumer must split into messages.
 pub const NEED_UNWRAP: i32 = 0x40;
-/// Message: one record that holds a batch.
+/// The record holds a whole batch of messages.
 pub const INNER_BATCH: i32 = 0x80;
-/// Message: the three bits of the compression type: 0 and 3 zlib, 1 LZ4 frame, 2 zstd.
+/// Mask of the three bits that hold the compression type: 0 and 3 are zlib, 1 is LZ4 frame, 2 is zstd.
 pub const COMPRESSION_TYPE_MASK: i32 = 0x700;
 
-/// The transaction bits of a message.
+/// Returns the transaction state bits of `sys_flag`.
 #[must_use]
 pub fn transaction(sys_flag: i32) -> i32 {
     sys_flag & TRANSACTION_MASK
 }
 
-/// `sys_flag` with other transaction bits.
+/// Returns `sys_flag` with its transaction bits replaced by those of `transaction`.
 #[must_use]
 pub fn with_transaction(sys_flag: i32, transaction: i32) -> i32 {
     sys_flag & !TRANSACTION_MASK | transaction & TRANSACTION_MASK
@@ -41,33 +42,34 @@ pub fn with_transaction(sys_flag: i32, transaction: i32) -> i32 {
 pub mod pull {
     /// The broker must commit the request's `commitOffset`.
     pub const COMMIT_OFFSET: i32 = 0x1;
-    /// The broker may hold the request.
+    /// The broker may hold the request as a long poll until messages arrive.
     pub const SUSPEND: i32 = 0x2;
     /// The header carries the subscription.
     pub const SUBSCRIPTION: i32 = 0x4;
-    /// Filtered by a class; no longer served.
+    /// The subscription filters by a Java class, which is no longer supported.
     pub const CLASS_FILTER: i32 = 0x8;
-    /// A lite pull: sent as 361.
+    /// The request comes from a lite pull consumer and is sent as LITE_PULL_MESSAGE (361). This is unrelated to lite
+    /// topics.
     pub const LITE_PULL: i32 = 0x10;
 }
 
 /// Bits of a topic's `topicSysFlag`.
 pub mod topic {
-    /// Unit topic.
+    /// The topic belongs to a unit, one site in Java's unit mode (multi-site deployments).
     pub const UNIT: i32 = 0x1;
-    /// Subscribed from other units.
+    /// The topic has a subscriber that runs in unit mode.
     pub const UNIT_SUB: i32 = 0x2;
 }
 
 /// Bits of a topic's or broker's permission.
 pub mod perm {
-    /// New topics may inherit from this one.
+    /// Auto-created topics may inherit this topic's settings.
     pub const INHERIT: i32 = 0x1;
     /// Messages may be sent.
     pub const WRITE: i32 = 0x2;
     /// Messages may be read.
     pub const READ: i32 = 0x4;
-    /// Preferred queue.
+    /// Java's `PERM_PRIORITY` bit.
     pub const PRIORITY: i32 = 0x8;
 
     /// Whether messages may be read.
@@ -82,13 +84,13 @@ pub mod perm {
         perm & WRITE != 0
     }
 
-    /// Whether new topics may inherit.
+    /// Returns whether auto-created topics may inherit this topic's settings.
     #[must_use]
     pub fn is_inheritable(perm: i32) -> bool {
         perm & INHERIT != 0
     }
 
-    /// Whether `mqadmin` may set it (`PermName.isValid`): 0 to 15.
+    /// Returns whether `perm` is a valid permission, from 0 to 15 (Java: `PermName.isValid`).
     #[must_use]
     pub fn is_valid(perm: i32) -> bool {
         (0..16).contains(&perm)

@@ -18,7 +18,8 @@ pub struct Properties<'p> {
     pub unique_key: Option<&'p str>,
     /// `TIMER_DEL_UNIQKEY`: present on a recall record, which cancels the message with this key in the same slot.
     pub recalls: Option<&'p str>,
-    /// `TIMER_ROLL_TIMES`: present if a Java broker has rolled (rewritten) the message.
+    /// `TIMER_ROLL_TIMES`: present if a Java broker has stored the message again because its delivery time was beyond
+    /// the range of the timer wheel.
     pub rolled: Option<&'p str>,
 }
 

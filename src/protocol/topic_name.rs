@@ -1,10 +1,10 @@
 //! Naming rules and reserved names for topics and groups (Java: `TopicValidator`, `MixAll`, `NamespaceUtil`).
 
-/// Longest topic.
+/// Maximum length of a topic name.
 pub const TOPIC_LENGTH_MAX: usize = 127;
 /// Maximum length of a group name, which leaves space for the prefix of its retry topic.
 pub const GROUP_LENGTH_MAX: usize = 120;
-/// Longest retry or dead letter topic.
+/// Maximum length of the name of a retry or dead letter topic.
 pub const RETRY_TOPIC_LENGTH_MAX: usize = 255;
 
 /// Prefix of a group's retry topic.
@@ -15,21 +15,20 @@ pub const DLQ_PREFIX: &str = "%DLQ%";
 pub const LMQ_PREFIX: &str = "%LMQ%";
 /// Prefix of topics of the system.
 pub const SYSTEM_PREFIX: &str = "rmq_sys_";
-/// The group that takes delayed messages out of the schedule topic, as far as statistics go
-/// (`MixAll.SCHEDULE_CONSUMER_GROUP`).
+/// The consumer group under which statistics count the delivery of delayed messages (`MixAll.SCHEDULE_CONSUMER_GROUP`).
 pub const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 /// Prefix of consumer groups of the system.
 pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
-/// Prefix of brokers that stand for static topics.
+/// Prefix of the virtual broker names that clients use for static topics.
 pub const LOGICAL_BROKER_PREFIX: &str = "__syslo__";
 
-/// New topics inherit from this one.
+/// The topic whose settings auto-created topics inherit.
 pub const AUTO_CREATE: &str = "TBW102";
 /// Delayed messages, one queue per level.
 pub const SCHEDULE: &str = "SCHEDULE_TOPIC_XXXX";
 /// The topic for benchmarks.
 pub const BENCHMARK: &str = "BenchmarkTest";
-/// Prepared messages of transactions.
+/// The topic that holds the half messages of transactions.
 pub const TRANSACTION_HALF: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 /// Op records, which mark half messages as committed or rolled back.
 pub const TRANSACTION_OP_HALF: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
@@ -37,17 +36,17 @@ pub const TRANSACTION_OP_HALF: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 pub const ROCKSDB_TRANSACTION_HALF: &str = "RMQ_SYS_ROCKSDB_TRANS_HALF_TOPIC";
 /// [`TRANSACTION_OP_HALF`] of the RocksDB store (5.5).
 pub const ROCKSDB_TRANSACTION_OP_HALF: &str = "RMQ_SYS_ROCKSDB_TRANS_OP_HALF_TOPIC";
-/// Prepared messages that were checked too often.
+/// The topic that holds half messages that reached the limit of check-backs.
 pub const TRANSACTION_CHECK_MAX_TIME: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
-/// Traces of clients.
+/// The topic to which clients send message traces.
 pub const TRACE: &str = "RMQ_SYS_TRACE_TOPIC";
-/// Self test.
+/// The topic for a Java broker's self-test.
 pub const SELF_TEST: &str = "SELF_TEST_TOPIC";
-/// Events of moved offsets.
+/// The topic for events that report that a consumer's offset was out of range and was moved.
 pub const OFFSET_MOVED_EVENT: &str = "OFFSET_MOVED_EVENT";
-/// Key of the RocksDB store.
+/// The pseudo-topic under which Java's RocksDB store keeps its checkpoint.
 pub const ROCKSDB_OFFSET: &str = "CHECKPOINT_TOPIC";
-/// Messages of the timer wheel.
+/// The topic that holds timer messages until they are due.
 pub const WHEEL_TIMER: &str = "rmq_sys_wheel_timer";
 /// Records which timer messages have been delivered. It is not in the topic table, and Java ignores it.
 pub const TIMER_PROGRESS: &str = "rmq_sys_timer_progress";
@@ -58,7 +57,7 @@ pub const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
 /// Copies of popped messages whose files were deleted before they were acknowledged. Only mqcontainer uses it, and it
 /// is not in the topic table.
 pub const POP_KEPT: &str = "rmq_sys_pop_kept";
-/// Members of a broker group, followed by the broker's name.
+/// Prefix of the topic whose route lists the members of a replica group. The broker name follows.
 pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 /// The first record of each term of a DLedger group. It is not in the topic table; Java opens a store that contains it
 /// normally.
@@ -72,9 +71,10 @@ pub const TOPIC_TOMBSTONES: &str = "rmq_sys_topic_tombstones";
 /// Deletions of lite topics and evictions of their subscribers. It is not in the topic table; Java and older releases
 /// ignore it.
 pub const LITE_JOURNAL: &str = "rmq_sys_lite_journal";
-/// The group whose offset says how many of those deletions a table of consumer offsets reflects.
+/// The consumer group whose offset records how many of the deletions in `LITE_JOURNAL` have been applied to the
+/// consumer offset table.
 pub const LITE_JOURNAL_GROUP: &str = "CID_RMQ_SYS_LITE_JOURNAL";
-/// Replies to requests, after the cluster and an underscore.
+/// Suffix of the topic for request-reply messages, which is named `<cluster>_REPLY_TOPIC`.
 pub const REPLY_SUFFIX: &str = "REPLY_TOPIC";
 
 const SYSTEM_TOPICS: [&str; 12] = [
@@ -109,10 +109,10 @@ const SEND_FORBIDDEN_TOPICS: [&str; 14] = [
     DLEDGER_OFFSETS,
 ];
 
-/// Why a name is refused; the texts are Java's, clients show them.
+/// The reason why a name is rejected. The messages copy Java's, because clients display them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// Nothing but blanks.
+    /// The name is empty or only whitespace.
     #[error("The specified {kind} is blank.")]
     Blank {
         /// "topic" or "group".
@@ -138,7 +138,7 @@ pub enum NameError {
     },
 }
 
-/// Whether every character may stand in a topic or group.
+/// Returns whether all characters are allowed in a topic or group name.
 #[must_use]
 pub fn has_legal_characters(name: &str) -> bool {
     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'%' | b'|' | b'-' | b'_'))
@@ -207,7 +207,7 @@ pub fn is_dlq(topic: &str) -> bool {
     topic.starts_with(DLQ_PREFIX)
 }
 
-/// Whether this is a light queue.
+/// Returns whether this is a light message queue (LMQ).
 #[must_use]
 pub fn is_lmq(topic: &str) -> bool {
     topic.starts_with(LMQ_PREFIX)
@@ -225,13 +225,13 @@ pub fn dlq_topic(group: &str) -> String {
     format!("{DLQ_PREFIX}{group}")
 }
 
-/// The topic with the checkpoints and acks of pops.
+/// Returns the name of a cluster's revive topic, which holds POP checkpoints and acknowledgements.
 #[must_use]
 pub fn revive_topic(cluster: &str) -> String {
     format!("{REVIVE_LOG_PREFIX}{cluster}")
 }
 
-/// The topic replies of a cluster go to.
+/// Returns the name of a cluster's topic for reply messages.
 #[must_use]
 pub fn reply_topic(cluster: &str) -> String {
     format!("{cluster}_{REPLY_SUFFIX}")

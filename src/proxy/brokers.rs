@@ -23,7 +23,7 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The response timeout while another server remains to be tried. Clients give up after three seconds by default.
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The number of broker names at which the permits of idle brokers are discarded.
+/// When `Brokers::permits` has this many broker names, the entries of brokers without a call in progress are discarded.
 const BROKER_NAMES_MAX: usize = 4_096;
 
 /// The maximum number of connections to one broker for each `CallKind`. Another connection is opened only when the
@@ -58,7 +58,7 @@ pub(super) struct Brokers {
     /// Permits for concurrent calls. Each broker name has its own, so that a hung broker cannot use up those of the
     /// others.
     permits: Mutex<HashMap<Arc<str>, Arc<Pools<Semaphore>>>>,
-    /// Opens links, which are connections to a broker that are dedicated to one client.
+    /// Opens links. A link is a connection to a broker that is dedicated to one client of the Proxy.
     link_client: Client,
     /// The addresses of recently failed brokers, each with the time until which it is avoided.
     failed_until: Mutex<Vec<(Arc<str>, Duration)>>,

@@ -1,5 +1,6 @@
-//! Memory budgets for the requests and responses that the Proxy buffers for client connections. A connection may hold
-//! only as many bytes as remain free in the budget, so a stuck connection cannot starve the others.
+//! Memory budgets for the requests and responses that the Proxy buffers for client connections. Each connection has an
+//! account that tracks its part of a budget. A connection may hold only as many bytes as remain free in the budget, so
+//! a stuck connection cannot starve the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

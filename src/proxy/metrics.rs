@@ -1,4 +1,4 @@
-//! The Proxy's metrics. All of them are kept in the container's long-lived recorder.
+//! The Proxy's metrics. They are stored in the process-wide recorder (`ProcessMetrics`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

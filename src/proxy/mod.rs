@@ -9,13 +9,17 @@
 //! `grpc` handles HTTP/2, calls and their memory accounting, and `service` implements each method. Remoting clients are
 //! served by `remoting` on a separate port. Both ports accept TLS and plaintext (see `certificate`).
 //!
+//! The invisible time of a push consumer's messages is renewed by `session/maintenance.rs`, on the schedule in
+//! `session/leases.rs`. `receipts` has the broker requests that ack a message or change its invisible time.
+//!
 //! Invariants:
 //! - A restart loses nothing that a client needs. Settings come from the consumer group, and receipt handles and
 //!   transaction ids carry everything needed to ack the message or end the transaction, so any Proxy can serve any
 //!   call.
 //! - Sends, long polls and all other requests reach a broker over separate connections, so an ack never waits behind a
 //!   send or a poll.
-//! - A message group or lite topic keeps its queue while its broker is absent (see `placement`).
+//! - A message group or lite topic keeps its queue while its broker is temporarily without a writable master (see
+//!   `placement`).
 //! - A popped message that cannot be delivered to its consumer is made visible again.
 //!
 //! This module must not depend on broker internals, or on whether a broker runs in this process.

@@ -1,5 +1,6 @@
-//! Receipt handles and transaction ids, which clients hold so that the Proxy needs no state for them, and the
-//! operations on a delivered message.
+//! Receipt handles and transaction ids, and the broker requests that ack a delivered message, change its invisible time
+//! or dead-letter it. A handle or id carries everything that its operation needs, so the Proxy keeps no state for it.
+//! Periodic renewal of the invisible time is in `session/maintenance.rs`.
 
 use std::fmt;
 

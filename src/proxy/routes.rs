@@ -104,9 +104,9 @@ impl Routes {
 
     /// Returns the master of a broker name.
     pub(super) async fn master(&self, name: &str) -> Result<Master, Error> {
-        // A name missing from the cache may be new, so try again with a forced refresh. After a recent failure the
-        // broker is more likely in a failover. The refresh is then not forced, because every ack for that broker would
-        // query the NameServers.
+        // A name missing from the cache may be new, so normally try again with a forced refresh. After a recent
+        // failure, the name is more likely missing because of a failover. No refresh is forced in that case, because
+        // every ack for that broker would then query the NameServers.
         let usual = self.max_age();
         for max_age in [usual, if usual == CACHE_MAX_AGE { Duration::ZERO } else { usual }] {
             if let Some((_, master)) = self.cluster(max_age).await?.get(name) {

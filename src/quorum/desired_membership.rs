@@ -12,8 +12,8 @@ use crate::raft::{Event, MemberChange, Progress, Raft};
 /// # Errors
 /// Returns a message for the operator if more than one change is needed.
 pub(super) fn next_voter_change(membership: &Membership, config: &Dledger) -> Result<Option<MemberChange>, String> {
-    // Only the leader calls this, and the leader is a voter even if its configuration still lists it as the learner
-    // that it started as.
+    // Only the leader calls this. It always counts as a voter, even if it joined as a learner and its configuration
+    // still says so.
     let wanted: BTreeSet<MemberId> = config.voters().chain([config.me]).map(MemberId).collect();
     let added: Vec<MemberId> = wanted.difference(&membership.voters).copied().collect();
     let removed: Vec<MemberId> = membership.voters.difference(&wanted).copied().collect();
@@ -41,15 +41,16 @@ pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> 
     added.map(|member| MemberChange::AddLearner(*member)).or(removed.map(|member| MemberChange::RemoveLearner(*member)))
 }
 
-/// Returns a leadership transfer for a leader whose disk is full: to the member with the longest log among those that
-/// can accept messages. If there is none, the leader stays, so that it can serve consumers.
+/// Returns a leadership transfer for a leader whose disk is full. The successor is the ready member (see `is_ready`)
+/// with the longest log. If there is none, the leader keeps its role, so that it can serve consumers.
 pub(super) fn transfer_for_disk_space(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
     let candidates =
         raft.progress().filter(|(member, progress)| is_ready(raft, now, min_matched, (*member, *progress)));
     candidates.max_by_key(|(_, progress)| progress.matched).map(|(to, _)| Event::Transfer { to })
 }
 
-/// Returns whether a member is responsive, has nearly the whole log, and has free disk space.
+/// Returns whether a member is responsive, has replicated the log at least up to `min_matched`, and has free disk
+/// space.
 fn is_ready(raft: &Raft, now: Moment, min_matched: PhysicalOffset, (member, progress): (MemberId, Progress)) -> bool {
     progress.matched >= min_matched && progress.has_disk_space && raft.check_transfer(now, member).is_ok()
 }

@@ -1,4 +1,5 @@
-//! The epochs of a broker's commit log, and whether they are saved in `epochFileCheckpoint`.
+//! The epochs of a broker's commit log, and whether they are saved in `epochFileCheckpoint`. An epoch is the range of
+//! the log that one leader (or master) wrote, identified by a number and a start offset.
 //!
 //! Invariant: no byte of an epoch is appended before the epoch is on disk, because after a crash such bytes could not
 //! be attributed to a leader. A leader saves its epoch before it accepts writes. A follower saves its leader's epochs
@@ -16,7 +17,7 @@ use crate::replication::epochs::{EpochSeed, Epochs};
 pub struct EpochLog {
     epochs: Arc<Epochs>,
     file: SaveTracker<Arc<Epochs>>,
-    /// Seed for the numbers of the epochs that this broker incarnation starts.
+    /// Seed for the numbers of the epochs that this run of the broker starts.
     seed: EpochSeed,
 }
 

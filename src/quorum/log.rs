@@ -1,4 +1,5 @@
-//! Metadata of a replicated log: its epochs, follower progress and Raft member.
+//! Metadata of a replicated log: its epochs, follower progress and Raft member. Methods do no I/O; they append
+//! `Effect`s, which are actions for the caller to carry out.
 
 use crate::config::Dledger;
 use crate::protocol::ids::{Moment, PhysicalOffset};

@@ -1,4 +1,8 @@
-//! A member of a Raft group with byte-identical logs. Connects [`crate::raft`] to the owner of the log.
+//! A member of a Raft group whose replicas hold byte-identical logs. It connects [`crate::raft`] to the owner of the
+//! log (a broker or a Controller) by turning Raft's actions into effects, which the owner carries out.
+//!
+//! A newly elected member becomes leader in three steps: the owner prepares the log for writes, the new epoch is saved,
+//! and the marker is appended. The marker is the first entry of the term (Raft's no-op entry).
 
 use std::sync::Arc;
 
@@ -45,8 +49,8 @@ pub enum Effect {
         /// True if the member was serving as leader, false if it was still being promoted.
         has_led: bool,
     },
-    /// This member was elected. Once every entry in the log has been assigned its number (a message's queue offset),
-    /// the owner opens the log for its own entries and calls [`super::ReplicatedLog::on_promoted`].
+    /// This member was elected. The owner first finishes indexing the existing log (a broker must know each queue's
+    /// next offset). It then allows local appends and calls [`super::ReplicatedLog::on_promoted`].
     Elected {
         /// The term.
         term: Term,
@@ -142,7 +146,8 @@ pub struct Member {
     has_disk_space: bool,
     /// Whether corruption has removed messages from this log that other members may still have.
     has_missing_messages: bool,
-    /// When the leader next checks whether its configuration or a full disk calls for another leader or other learners.
+    /// When the leader next checks whether it should change the learners or transfer leadership, because of its
+    /// configuration or a full disk.
     reconcile_at: Moment,
     /// Whether the member is shutting down in order to discard its log at the next start.
     is_discarding_log: bool,
@@ -396,7 +401,8 @@ impl Member {
         matches!(self.stage, Stage::Leading { .. })
     }
 
-    /// Returns whether the member is the leader and is certain to be the only one.
+    /// Returns whether the member is the leader and holds the lease, the period in which no other member can be
+    /// elected.
     #[must_use]
     pub fn has_leader_lease(&self) -> bool {
         self.is_leader() && self.raft.may_accept_writes(self.now)

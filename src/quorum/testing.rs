@@ -50,7 +50,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
                 _ => {}
             }
         }
-        // The write of the epoch file finishes between two turns.
+        // Complete the write of the epoch file before the next tick.
         log.epoch_log.on_write_finished(now, true);
     }
     (log, effect_names)

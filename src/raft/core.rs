@@ -1,4 +1,8 @@
 //! State of one Raft member, event dispatch, and the emission of actions after each event.
+//!
+//! The hard state is the member's persistent state: its term, vote and membership. A promise is a response that others
+//! rely on, such as a vote or an acknowledged heartbeat. The marker is the first record of a leader's term. The lease
+//! is the period in which no other leader can be elected (`lease.rs`).
 
 use std::collections::BTreeSet;
 
@@ -50,15 +54,15 @@ pub struct Raft {
     pub(super) state: State,
     /// The leader of the term, as far as known.
     pub(super) leader: Option<MemberId>,
-    /// When a leader was last heard from. After a restart this is the start time, because the member may have promised
-    /// a leader not to vote just before.
+    /// When a leader was last heard from. After a restart this is the start time, because the member may have
+    /// acknowledged a heartbeat just before it stopped, and must then refuse to vote for an election timeout.
     pub(super) last_leader_contact: Option<Moment>,
     /// When the election timer expires.
     pub(super) election_at: Moment,
     /// Extra time that a candidate waits for votes. Reset when there is a leader again.
     pub(super) vote_extension_millis: i64,
-    /// Until this time, a member with an empty log becomes a candidate only if all voters agree, because one of them
-    /// may be bringing a former master's log into a new group.
+    /// Until this time, a member with an empty log becomes a candidate only if all voters agree. When a master-slave
+    /// group is converted to Raft, one of the voters may hold the former master's log, which must not be truncated.
     pub(super) bootstrap_until: Moment,
     pub(super) committed: PhysicalOffset,
     /// Offset up to which the local log is known to match that of this term's leader.

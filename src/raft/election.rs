@@ -66,8 +66,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether the election has timed out. It also has if the candidate itself stalled after requesting votes,
-    /// because the extended timeout is only meant for slow voters.
+    /// Returns whether the election has timed out. A candidate whose own process stalled after requesting votes also
+    /// counts as timed out, because the extended timeout is only meant for slow voters.
     fn is_election_timed_out(&self, now: Moment) -> bool {
         let has_stalled = |tally: &VoteTally| {
             tally.has_vote_from(self.me) && now.since(tally.resend_at) > 3 * self.options.heartbeat_millis
@@ -184,8 +184,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether a candidate with the given log and membership may become leader, by Raft 5.4.1 and the rule for
-    /// logless reconfiguration.
+    /// Returns whether a candidate may become leader. Its log must be at least as up to date as this member's (Raft
+    /// 5.4.1), its membership must be at least as new, and both must be voters in it.
     fn is_eligible_candidate(&self, from: MemberId, (other, own): (LogEnd, LogEnd), membership: &Membership) -> bool {
         let own_membership = &self.hard_state.membership;
         // Equal ids with different content mean that the members were configured with different `dLegerPeers`, so no

@@ -1,4 +1,8 @@
 //! Options, input events and output actions of the Raft state machine.
+//!
+//! The marker is the first record of a leader's term (Raft's no-op entry). An epoch is the range of the log written in
+//! one term. The lease is the period in which a leader knows that no other member can be elected. A replication link is
+//! the connection that carries log bytes from the leader to a follower.
 
 use super::{HardState, MemberId, Membership, Message, Term};
 use crate::protocol::ids::PhysicalOffset;

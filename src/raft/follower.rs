@@ -1,4 +1,5 @@
-//! Follower behaviour: handling of the leader's heartbeats, takeover requests and death.
+//! Follower behaviour: handling of the leader's heartbeats, of leadership transfer requests, and of the end of the
+//! leader's process.
 
 use super::core::State;
 use super::{LogEnd, MemberId, Membership, Message, Raft, Term};
@@ -43,8 +44,8 @@ impl Raft {
         let (term, membership, has_disk_space) =
             (self.hard_state.term, self.hard_state.membership.id, self.has_disk_space);
         if self.saved.term == term && self.saved != self.hard_state {
-            // Respond at once, or the leader could step down because of a slow write on which its lease does not
-            // depend. Reporting no disk space keeps this member from being chosen as successor until the write
+            // Respond at once with the saved membership, or the leader could step down while it waits for this slow
+            // disk write. Reporting no disk space keeps this member from being chosen as successor until the write
             // finishes.
             self.send(
                 to,

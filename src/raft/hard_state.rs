@@ -12,7 +12,7 @@ pub struct HardState {
     pub term: Term,
     /// `votedFor` in that term.
     pub voted_for: Option<MemberId>,
-    /// The members.
+    /// The voters and learners of the group.
     pub membership: Membership,
     /// Set while the member may have lost log data that it had acknowledged.
     pub suspected_log_loss: Option<SuspectedLogLoss>,
@@ -29,12 +29,15 @@ impl HardState {
     /// ```text
     /// term=7
     /// votedFor=n1                  empty if no vote was cast
-    /// membership=7-3               term-version
+    /// membership=7-3               the membership's term and version
     /// voters=n0;n1;n2
     /// learners=
-    /// doubt=tail                   suspected log loss: tail, anything or log; omitted if none. Older releases ignore it
+    /// doubt=tail                   suspected log loss; omitted if there is none
     /// crc=1234567890
     /// ```
+    ///
+    /// The value of `doubt` is `tail` if the end of the log may be lost, `anything` if the extent of the loss is
+    /// unknown, and `log` if the whole log will be discarded. Older releases ignore this line.
     #[must_use]
     pub fn to_file(&self) -> String {
         let list = |members: &BTreeSet<MemberId>| members.iter().map(ToString::to_string).collect::<Vec<_>>().join(";");

@@ -24,7 +24,7 @@ pub struct Progress {
 /// Where a leader's term begins in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TermStart {
-    /// The end of the marker.
+    /// The end offset of the marker, which is the first record of the term.
     pub(super) marker_end: PhysicalOffset,
 }
 
@@ -140,7 +140,7 @@ impl Raft {
         }
     }
 
-    /// Records that the term's marker is in the log.
+    /// Records that the marker, the first record of the term, is in the log.
     pub(super) fn on_term_opened(&mut self, term: Term, start: PhysicalOffset, end: PhysicalOffset) {
         if let State::Leader(leader_state) = &mut self.state
             && term == self.hard_state.term

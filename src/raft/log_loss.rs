@@ -24,8 +24,8 @@ use super::{LogEnd, MemberId, Membership, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// How long a member that lost at most its log's tail requires a unanimous election, in maximum election timeouts. If
-/// there is still no leader by then, a majority has lost power, which ASYNC_FLUSH does not promise to survive, and one
-/// of the machines may never return.
+/// there is still no leader by then, a majority must have lost power, and one of the machines may never return. The
+/// member's vote then counts normally again, because ASYNC_FLUSH does not promise to survive such a failure.
 const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 
 /// The extent of the acknowledged data that a member may have lost.
@@ -81,16 +81,17 @@ impl Raft {
         }
     }
 
-    /// Returns whether this member has never known a leader. Then neither has any member that votes for it, and a group
-    /// that never had a leader has no data to lose.
+    /// Returns whether this member has never known a leader. A member that has known one would not vote for it, so
+    /// winning a majority shows that the group never had a leader and has no data to lose.
     pub(super) fn is_bootstrapping(&self) -> bool {
         self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && self.saved.membership.id.term == Term(0)
     }
 
-    /// Returns whether a heartbeat may come from a leader that was deposed with a vote that this member has since lost.
-    /// The member ignores such heartbeats, so that a deposed leader steps down for lack of a majority. The rule does
-    /// not apply if the other voters are too few to form a majority, since they cannot have elected another leader.
+    /// Returns whether to ignore a leader's heartbeat. A member that lost its state may have forgotten voting for a
+    /// newer leader. For a while after its start it therefore acknowledges no leader, so that a deposed one steps down
+    /// for lack of a majority. The rule does not apply if the other voters are too few to form a majority, since they
+    /// cannot have elected another leader.
     pub(super) fn should_ignore_leader(&self, now: Moment, term: Term, membership: &Membership) -> bool {
         let has_voted = term == self.hard_state.term && self.hard_state.voted_for.is_some();
         let others_form_quorum = membership.voters.len() > 2 && membership.voters.contains(&self.me);

@@ -1,4 +1,7 @@
 //! Unit tests that check the exact responses and actions of a single Raft member.
+//!
+//! Times are in milliseconds. `vote(term, last epoch, log end, is_transfer)` builds a vote request,
+//! `heartbeat(term, commit offset)` builds a heartbeat, and `vote_response(term, granted)` is the expected response.
 
 use super::*;
 use crate::protocol::ids::{Moment, PhysicalOffset};

@@ -19,7 +19,8 @@ pub(super) struct ReadThrottle {
     in_flight: usize,
     /// Bytes reserved from the budget for the reads in progress.
     reserved: usize,
-    /// Taken from the budget for responses that were read and are not in the outbox yet.
+    /// Bytes charged to the budget for responses that were read but are not yet in the connection's outbox (its queue
+    /// of commands to write).
     charged: usize,
     /// The estimated size of the next response, taken from the previous one.
     expected: usize,

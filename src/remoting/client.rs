@@ -59,7 +59,7 @@ struct ConnectBackoff {
     last_error: String,
 }
 
-/// A service that drops every request from a server, which responds to it with an error.
+/// A service that drops every request from a server. Dropping a request sends an error response.
 struct NoService;
 
 impl Service for NoService {
@@ -71,9 +71,11 @@ impl Service for NoService {
 }
 
 impl Client {
-    /// A client without connections; it closes idle ones until `tasks` is cancelled, then all of them.
+    /// Creates a client without connections. A background task closes idle connections, and closes all of them when
+    /// `tasks` is cancelled.
     ///
-    /// `service` takes requests that servers send over the same connections (40, 39, 307 ...).
+    /// `service` handles requests that servers send over the same connections, such as NOTIFY_CONSUMER_IDS_CHANGED,
+    /// CHECK_TRANSACTION_STATE and GET_CONSUMER_RUNNING_INFO.
     #[must_use]
     pub fn new(
         owner: &Arc<str>,
@@ -130,10 +132,10 @@ impl Client {
         Ok(connection.push(command)?)
     }
 
-    /// The connection to `address`, made now if there is none.
+    /// Returns the connection to `address`, connecting first if there is none.
     ///
     /// # Errors
-    /// [`CallError::Connect`] when it cannot be made, or could not be made a moment ago.
+    /// Returns [`CallError::Connect`] if connecting fails, or if the backoff after an earlier failure has not elapsed.
     pub async fn connect(&self, address: &str) -> Result<Connection, CallError> {
         match self.connected(address) {
             Some(connection) => Ok(connection),

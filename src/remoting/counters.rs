@@ -9,7 +9,7 @@ pub enum CloseReason {
     Peer,
     /// The operating system reported an error (reset, time-out).
     Io,
-    /// No byte moved for the idle time.
+    /// No bytes were read or written for the idle timeout.
     Idle,
     /// One frame took too long to arrive.
     SlowFrame,
@@ -17,9 +17,9 @@ pub enum CloseReason {
     SlowPeer,
     /// The bytes were not a frame (also TLS or HTTP on this port).
     BadFrame,
-    /// The owner of the port or client closed it.
+    /// This process closed it deliberately, through `Connection::close`.
     Asked,
-    /// The port stops.
+    /// The port or client is shutting down.
     Stopped,
     /// The task of the connection panicked.
     Panicked,
@@ -79,7 +79,7 @@ pub struct Counters {
     pub frames_out: AtomicU64,
     /// `read` calls that returned bytes.
     pub reads: AtomicU64,
-    /// `write` calls that took bytes.
+    /// `write` calls that wrote bytes.
     pub writes: AtomicU64,
     /// Bytes held now for frames that have not arrived completely.
     pub(super) partial: AtomicUsize,

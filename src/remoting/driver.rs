@@ -5,7 +5,8 @@
 //!                                               └ no ─> park until the socket or the outbox is ready
 //! ```
 //!
-//! While the task is parked, its socket is stored in the outbox, so that a responder can write directly.
+//! The outbox is the connection's shared queue of commands to write. While the task is parked (waiting with nothing to
+//! do), its socket is stored in the outbox, so that the code which produces a response can write it directly.
 //!
 //! One poll function is used instead of separate reader and writer tasks. A connection then costs one task and one
 //! wakeup per batch, and pausing reads while the peer does not read is a simple condition.

@@ -1,4 +1,5 @@
-//! Connection setup on a port with TLS: the PROXY header, the TLS handshake and the detection of other protocols.
+//! Connection setup on a port with TLS, called "greeting" here: the PROXY protocol header, the TLS handshake and the
+//! detection of other protocols.
 
 use std::fmt;
 use std::io;

@@ -15,13 +15,14 @@ use crate::env::Stream;
 use crate::protocol::command::Command;
 use crate::protocol::frame::{self, FrameError};
 
-/// One read takes at most this much, so that one busy peer cannot hold the thread.
+/// Maximum number of bytes per read, so that one busy peer cannot monopolize the thread.
 const READ_MAX: usize = 64 * 1024;
 
-/// Longer frames are read into a buffer of their own that grows as their bytes arrive.
+/// Length from which a frame counts as big. A big frame is read into a buffer of its own that grows as its bytes
+/// arrive.
 const BIG_FRAME: usize = READ_MAX;
 
-/// After a read of so many bytes the next one gets a buffer of its own.
+/// After a read of at least this many bytes, the next read goes directly into a new buffer instead of `SCRATCH`.
 const LARGE_READ_BYTES: usize = 8 * 1024;
 
 thread_local! {
@@ -34,9 +35,9 @@ thread_local! {
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
     buffer: BytesMut,
-    /// Taken from the budget: what the buffer holds, or the whole length of the big frame in it.
+    /// Bytes charged to the budget: the buffer's capacity, or the whole length of the big frame in it.
     budgeted: usize,
-    /// Length of the big frame that is being read, once the budget had room for it.
+    /// Length of the big frame that is being read, once the budget has granted it. Otherwise 0.
     reserved: usize,
     /// Whether the check for a PROXY header at the start of the connection is complete.
     is_past_proxy_header: bool,
@@ -182,7 +183,7 @@ impl Inbound {
     /// budget.
     pub(super) fn compact_and_account(&mut self, frames_consumed: bool, budget: PortBudget<'_>) {
         if self.buffer.is_empty() {
-            // A big frame is read to its end and no further, so there is none in the buffer now.
+            // A big frame is read exactly to its end, so an empty buffer means that no big frame is in progress.
             self.reserved = 0;
             self.buffer = BytesMut::new();
         } else if frames_consumed {

@@ -1,4 +1,5 @@
-//! Resource limits and timeouts for connections.
+//! Resource limits and timeouts for connections. A push is a one-way request to a peer. The read throttle delays store
+//! reads until the peer has received its earlier responses.
 
 use std::time::Duration;
 
@@ -14,10 +15,11 @@ pub struct Limits {
     pub inflight_per_connection: u32,
     /// Bytes of requests in flight, whole process; reading pauses above it.
     pub request_bytes: usize,
-    /// Bytes of partially received frames, whole process. A big frame counts with its whole length and waits at the
-    /// limit; above half the limit, connections with slow frames are closed. Must be at least twice the maximum frame
-    /// length. Each connection may exceed it by the one read (64 KiB) in which a frame began, because partial short
-    /// frames could otherwise fill the budget and deadlock.
+    /// Bytes of partially received frames, whole process. It must be at least twice the maximum frame length.
+    ///
+    /// A frame of 64 KiB or more counts with its whole length, and reading it waits until it fits. Once half of the
+    /// limit is used, connections with slow frames are closed. Each connection may exceed the limit by the one read (64
+    /// KiB) in which a frame began, because partial short frames could otherwise fill the budget and deadlock.
     pub partial_bytes: usize,
     /// Frames waiting to be written to one peer before pushes to it are refused (responses are bounded by the requests
     /// in flight).

@@ -19,7 +19,7 @@ use crate::env::{self, AcceptError, AcceptedConnection, Acceptor, TaskKind, Task
 /// Connections the kernel keeps until they are accepted (Java: `SO_BACKLOG` 1024).
 pub const BACKLOG: i32 = 1024;
 
-/// A bound port that does not serve yet.
+/// A port that is bound but does not accept connections yet.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
@@ -45,7 +45,7 @@ impl Listener {
         self.local
     }
 
-    /// The bound socket, for another protocol than remoting.
+    /// Returns the bound socket, for serving a protocol other than remoting.
     #[must_use]
     pub fn into_socket(self) -> TcpListener {
         self.socket
@@ -114,7 +114,8 @@ impl Port {
                 },
             }
         }
-        // Closed before the drain, so that new clients go elsewhere and the port is free for its next owner.
+        // Close the port before draining (finishing the responses of open connections), so that new clients go
+        // elsewhere and the port is free for its next owner.
         drop((registration, acceptor));
         self.open.drain(self.transport.limits().drain).await;
     }
@@ -130,7 +131,8 @@ impl Port {
             let Some(arrival) = greeted else { return };
             port.spawn_driver(arrival);
             if port.tasks.is_cancelled() {
-                // The listener may have drained the others already.
+                // The listener may already have drained its connections for the shutdown, so this late one must be
+                // drained here.
                 port.open.drain(port.transport.limits().drain).await;
             }
         });

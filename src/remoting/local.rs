@@ -1,8 +1,9 @@
-//! In-process connections: two endpoints and one task that moves commands between them.
+//! In-process connections: two endpoints and one task that moves commands between them. Each endpoint has an outbox,
+//! its queue of commands to send.
 //!
 //! ```text
 //!   caller's outbox ──> port's service, as requests
-//!   caller's calls and service <── port's outbox: responses, pushes
+//!   caller's calls and service <── port's outbox: responses, one-way requests
 //! ```
 //!
 //! Both endpoints are ordinary [`Connection`]s, so the same limits, budgets, timeouts and close handling apply as for

@@ -1,4 +1,5 @@
-//! The open connections of one port, with the periodic timeout sweep and draining at shutdown.
+//! The open connections of one port or client. A periodic sweep checks all of them for timeouts. At shutdown they are
+//! drained: they stop reading requests and finish writing their responses.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -25,7 +26,8 @@ struct Entry {
     history: SweepHistory,
 }
 
-/// What the last sweep saw, and for how many sweeps nothing changed.
+/// The activity counters of a connection at the last sweep, and the numbers of consecutive sweeps in which it was idle
+/// or was still receiving the same frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct SweepHistory {
     progress: u32,
@@ -34,7 +36,7 @@ struct SweepHistory {
     same_frame_count: u32,
 }
 
-/// What a sweep sees of one connection.
+/// The values of a connection's `Activity` at one sweep.
 #[derive(Clone, Copy, Debug)]
 struct ActivitySample {
     progress: u32,
@@ -208,7 +210,9 @@ mod tests {
         outbound_budget_exhausted: false,
     };
 
-    /// Evaluates the samples in order and checks which sweep closes the connection, and for which reason.
+    /// Evaluates one sample per sweep. `expected` is the number of the sweep (starting at 1) that closes the connection
+    /// and the reason, or `None` if it stays open. The arguments of `sample` are the progress counter, the frame
+    /// counter, whether a frame is partly received, and whether writes are blocked.
     fn check(
         rules: SweepRules,
         samples: impl IntoIterator<Item = ActivitySample>,

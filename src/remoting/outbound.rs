@@ -55,7 +55,8 @@ pub(super) struct Outbound {
 }
 
 impl Outbound {
-    /// Whether the socket has taken everything. TLS may hold the last bytes when no piece is left.
+    /// Returns whether everything has been written and flushed. An empty `pieces` is not enough, because TLS may still
+    /// buffer the last bytes.
     pub(super) fn is_empty(&self) -> bool {
         self.weight == 0
     }

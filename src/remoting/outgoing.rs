@@ -1,4 +1,5 @@
-//! Outbox entries: a finished command, or a response that the writer builds lazily.
+//! Entries of a connection's outbox (its queue of commands to write): a finished command, or a response that the writer
+//! builds lazily.
 
 use std::fmt::Debug;
 

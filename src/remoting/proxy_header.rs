@@ -10,10 +10,11 @@ const V1_START: &[u8] = b"PROXY ";
 const V1_LENGTH_MAX: usize = 107;
 const V2_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const V2_FIXED: usize = 16;
-/// Longest v2 address part we read; the specification allows 65535, real headers with TLVs need a few hundred.
+/// Maximum accepted length of a v2 header after its fixed part. The specification allows 65535 bytes, but real headers
+/// with TLVs need only a few hundred.
 const V2_REST_MAX: usize = 4096;
 
-/// What the first bytes of a connection are.
+/// The result of checking a connection's first bytes for a PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Detected {
     /// Not a PROXY header; the connection starts with a frame.

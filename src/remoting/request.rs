@@ -1,4 +1,5 @@
-//! Incoming requests, and the reply slots that guarantee a response to each.
+//! Incoming requests, and the reply slots that guarantee a response to each. A reply slot is the handle through which a
+//! request's response is sent.
 
 use std::fmt;
 use std::sync::Arc;
@@ -68,8 +69,8 @@ pub struct RequestOutcome {
 #[deprecated(note = "renamed to `RequestOutcome`")]
 pub type Left = RequestOutcome;
 
-/// Responds to its request exactly once: through `respond`, or with code 1 if it is dropped first, so that no client
-/// waits in vain.
+/// The handle for responding to one request. It responds exactly once: through `respond`, or with SYSTEM_ERROR if it is
+/// dropped first, so that no client waits in vain.
 #[must_use = "dropping the slot responds with an error"]
 pub struct ReplySlot {
     echo: EchoedFields,
@@ -211,7 +212,8 @@ impl ReplySlot {
         self.gate.as_ref().map(|(_, ticket)| ticket.entered)
     }
 
-    /// Registers `gate` to be notified of the response. A slot passes at most one gate.
+    /// Records that `gate` admitted the request, so that the gate is notified of the response. At most one gate may
+    /// admit a request.
     pub fn pass(&mut self, gate: Arc<dyn Gate>, ticket: Ticket) {
         assert!(self.gate.is_none(), "a request passes one gate");
         self.gate = Some((gate, ticket));

@@ -18,8 +18,8 @@ const TOO_MANY_CONNECTIONS: &str =
 pub struct Transport {
     limits: Limits,
     connection_ids: AtomicU64,
-    /// Open connections, both directions: [`Limits::connections`], or fewer where the process may not open so many
-    /// files.
+    /// The limit on open connections, incoming and outgoing: [`Limits::connections`], or lower if the process may not
+    /// open that many files.
     connection_limit: Arc<ConnectionLimit>,
     /// The number of lanes that share the request budget; see `set_lane_count`.
     lane_count: AtomicUsize,
@@ -54,7 +54,7 @@ impl Transport {
         })
     }
 
-    /// The limits it was made with.
+    /// Returns the limits with which the transport was created.
     #[must_use]
     pub fn limits(&self) -> &Limits {
         &self.limits
@@ -88,9 +88,12 @@ impl Transport {
         ConnectionId(self.connection_ids.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// Sets the number of lanes (admission classes of brokers and other port owners) that share
-    /// [`Limits::request_bytes`]. A quarter is divided equally among them; of the rest, each may hold as much as
-    /// remains available to the others. Stalled lanes thus never take everything, and a single busy lane has plenty.
+    /// Sets the number of lanes that share [`Limits::request_bytes`]. A lane is a class of requests with its own
+    /// admission limit, at a broker or another port owner.
+    ///
+    /// A quarter of the bytes is divided equally among the lanes as their guaranteed minimum. Of the other three
+    /// quarters, each lane may hold as much as remains available to the others. Stalled lanes thus never take
+    /// everything, and a single busy lane has plenty.
     pub fn set_lane_count(&self, lane_count: usize) {
         self.lane_count.store(lane_count.max(1), Ordering::SeqCst);
     }

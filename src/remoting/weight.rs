@@ -4,16 +4,17 @@ use crate::protocol::codes::response;
 use crate::protocol::command::{Command, FLAG_RESPONSE};
 use crate::protocol::frame;
 
-/// What a command weighs without fields, remark and body.
+/// The weight of a command without header fields, remark and body.
 pub(super) const BASE_WEIGHT: usize = 160;
 
-/// Upper bound of a command's frame: JSON may write one byte of text as six.
+/// Returns an upper bound on the length of a command's frame. JSON escaping may expand one byte of text to six.
 pub(super) fn frame_length_max(command: &Command) -> usize {
     let body = command.body.len();
     body + (weight(command) - body).saturating_mul(6)
 }
 
-/// Bytes a command counts for while it waits: what it holds, which is more than its frame has.
+/// Returns the bytes charged to budgets while the command is queued. This is the memory that it holds, which is usually
+/// more than the length of its frame.
 pub(super) fn weight(command: &Command) -> usize {
     BASE_WEIGHT + command.ext.held_bytes() + command.remark.as_ref().map_or(0, String::len) + command.body.len()
 }

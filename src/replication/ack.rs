@@ -80,7 +80,9 @@ mod tests {
         }
     }
 
-    /// `group` is (alive, in sync).
+    /// Checks `needed` for a sync master. `group` is (members alive, followers in sync). `expected` is the number of
+    /// acknowledgements, or the error's (replicas in sync, replicas needed). The options come from
+    /// `options(inSyncReplicas, minInSyncReplicas, enableAutoInSyncReplicas)`.
     fn check(options: &Replication, group: Option<(usize, usize)>, expected: Result<usize, (usize, usize)>) {
         let known = group.map(|(alive, in_sync)| ReplicaCounts { alive, in_sync });
         let actual = needed(Role::SyncMaster, options, known, true);

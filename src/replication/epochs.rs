@@ -1,5 +1,7 @@
 //! Leader epochs: which leader wrote each part of a log, and where two logs diverge. This module does no I/O.
 //!
+//! An epoch is written as (number, start offset) in the tests, and as `number: start offset` here:
+//!
 //! ```text
 //!   leader    1: 0 ----------- 2: 300 ------ 4: 700 ----- end 900
 //!   follower  1: 0 ----------- 2: 300 ---------- 3: 800 - end 850
@@ -26,7 +28,7 @@ const FIRST_EPOCH_RANGE: u64 = 200_000_000;
 /// incarnations that start from the same log from choosing the same number.
 const RANDOM_STEP_RANGE: u64 = 1_000;
 
-/// The start time and random value from which one broker incarnation derives its epoch numbers.
+/// The start time and random value from which one incarnation (run) of a broker derives its epoch numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EpochSeed {
     second: i32,

@@ -1,5 +1,8 @@
 //! State machine of the follower's end of a replication link. This module does no I/O.
 //!
+//! Leader and follower mean master and slave in any HA mode. The follower's handshake is the hello, and the leader's
+//! response is the welcome, which lists the leader's epochs.
+//!
 //! ```text
 //!  Disconnected --connect--> Handshaking --welcome: compare, truncate--> Following --frame--> append, report
 //!    ^                          |  \--a Java master's first frame-------/    |
@@ -62,7 +65,7 @@ enum State {
 pub struct Follower {
     options: LinkOptions,
     broker: BrokerId,
-    /// Term of the link, in a DLedger group.
+    /// The term of the link; `None` with a static master and slave.
     term: Option<Term>,
     state: State,
     /// Number of consecutive links that were lost without receiving a frame.
@@ -117,7 +120,7 @@ impl Follower {
         }
     }
 
-    /// Sets the term of the next link, in a DLedger group.
+    /// Sets the term of the next link; `None` with a static master and slave.
     pub fn set_term(&mut self, term: Option<Term>) {
         self.term = term;
     }

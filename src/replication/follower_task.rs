@@ -1,5 +1,6 @@
 //! The follower's replication task: connects to the leader, passes received data to the broker, and reports the
-//! broker's offset.
+//! broker's offset. Leader and follower mean master and slave in any HA mode. The hello is the follower's handshake,
+//! and the welcome is the leader's response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub struct LeaderEndpoint {
     pub address: Option<String>,
     /// In-process link, if the leader is a broker of this process. Takes precedence over the address.
     pub local_link: Option<LocalLink>,
-    /// The leader's term, in a DLedger group.
+    /// The leader's term (in Controller mode, the master epoch); `None` for a static master.
     pub term: Option<Term>,
 }
 

@@ -1,4 +1,6 @@
 //! The leader's replication task: accepts followers, sends them the log, and reports their offsets to the broker.
+//! Leader and follower mean master and slave in any HA mode. The hello is a follower's handshake, and the welcome is
+//! the leader's response. A session is the leader's side of one link.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -214,7 +216,8 @@ impl LeaderTask {
             return self.reject(remote, &LinkCloseReason::TermMismatch { link: log.term, now: log.term });
         }
         let replica = if is_learner { Replica::Learner(broker) } else { Replica::Broker(broker) };
-        // Given Java's dialect, the sender sends an empty slave only the newest file.
+        // `from_last_file` asks for Java's behaviour, in which an empty slave receives only the newest file.
+        // `Dialect::Java` selects that.
         let dialect = if from_last_file { Dialect::Java } else { Dialect::Ours };
         let frames = FrameSink::AutoSwitch(auto_switch::FrameSink::new(writer, &log));
         self.run_session(dialect, (replica, Some(remote), log.term), None, ReportSource::AutoSwitch(reports), frames)

@@ -1,4 +1,6 @@
-//! Commit log replication, shared by all HA modes.
+//! Commit log replication, shared by all HA modes. In this module, leader means the broker that sends the log (a master
+//! or a DLedger leader), and follower means one that receives it (a slave or a DLedger follower). A link is the
+//! connection between the two.
 //!
 //! ```text
 //!          leader                                              follower
@@ -8,12 +10,14 @@
 //!     +--> ack: held by enough replicas --> responses to producers
 //! ```
 //!
-//! The log is a sequence of bytes with a list of [`epochs`]. A follower truncates its log to the newest epoch that it
-//! shares with the leader, fetches from its end, appends, and reports its new end. The configuration, a Controller or
-//! Raft decides which broker leads and when bytes count as confirmed.
+//! The log is a sequence of bytes with a list of [`epochs`], each of which is the range that one leader wrote. A
+//! follower truncates its log to the newest epoch that it shares with the leader, fetches from its end, appends, and
+//! reports its new end. The configuration, a Controller or Raft decides which broker leads and when consumers may read
+//! the bytes.
 //!
-//! In a DLedger group and in Controller mode, a link belongs to the term that both ends named in the handshake. The
-//! link ends when either end moves to another term, and data still in transit is ignored.
+//! In a DLedger group and in Controller mode (where the term is the master epoch), a link belongs to the term that both
+//! ends named in the handshake. The link ends when either end moves to another term, and data still in transit is
+//! ignored. Links between a static master and slave have no term.
 //!
 //! Invariants:
 //! - A follower appends only at the end of its log.
@@ -45,7 +49,8 @@ use epochs::Epochs;
 use leader_task::Traffic;
 use progress::{Session, SessionId};
 
-/// An event that a replication link sends to its broker.
+/// An event that a replication link sends to its broker. The first four variants occur on a leader, and the others on a
+/// follower.
 #[derive(Debug)]
 pub enum LinkEvent {
     /// A slave has connected to the HA port. It may still be rejected.
@@ -84,14 +89,14 @@ pub enum LinkEvent {
         leader: String,
         /// The protocol that the leader uses.
         dialect: Dialect,
-        /// The term and request address of a DLedger leader.
+        /// The leader's term and remoting address; `None` for a static master.
         leader_info: Option<LeaderInfo>,
     },
     /// The leader has sent its epochs. They must be saved before its bytes are received.
     AdoptEpochs {
         /// All of the leader's epochs. Empty for a Java leader.
         epochs: Epochs,
-        /// The term of the link, within a DLedger group.
+        /// The term of the link; `None` with a static master and slave.
         term: Option<Term>,
     },
     /// The leader of a DLedger group has deleted what this log needs next.
@@ -101,7 +106,8 @@ pub enum LinkEvent {
         /// Where the leader's log begins.
         leader_start: PhysicalOffset,
     },
-    /// The logs have been compared on a link of a DLedger group.
+    /// The follower has compared its log with the leader's and truncated any divergent tail. Only links with a term
+    /// report this.
     LogsCompared {
         /// The term of the link.
         term: Term,
@@ -112,7 +118,7 @@ pub enum LinkEvent {
     Truncate {
         /// The new end offset.
         to: PhysicalOffset,
-        /// The term of the link, within a DLedger group.
+        /// The term of the link; `None` with a static master and slave.
         term: Option<Term>,
     },
     /// A master in Controller mode has sent its confirm offset.
@@ -132,7 +138,7 @@ pub enum LinkEvent {
         at: PhysicalOffset,
         /// The bytes.
         bytes: Bytes,
-        /// The term of the link, within a DLedger group.
+        /// The term of the link; `None` with a static master and slave.
         term: Option<Term>,
     },
     /// The link to the leader was lost or could not be opened.

@@ -21,7 +21,7 @@ use std::net::{IpAddr, SocketAddr};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
-/// Identifies one link to a follower. Unique within a broker incarnation.
+/// Identifies one link to a follower. Unique within one run of the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
@@ -60,7 +60,7 @@ pub struct Session {
     pub start_offset: PhysicalOffset,
     /// The highest offset that the follower has reported.
     pub acknowledged: PhysicalOffset,
-    /// The term of the link, within a DLedger group.
+    /// The term of the link; `None` with a static master and slave.
     pub term: Option<Term>,
 }
 

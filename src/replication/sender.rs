@@ -51,7 +51,7 @@ pub struct LogState {
     pub epochs_saved: bool,
     /// Number of frames from a leader that could not be appended so far.
     pub rejected_frames: u64,
-    /// Number of contacts with the leader being followed, or `None` if the broker follows no leader.
+    /// A counter that increases with each contact with the leader, or `None` if the broker follows no leader.
     pub leader_contacts: Option<u64>,
     /// Whether followers are accepted. False while a master is still checking its slaves for data that only they have.
     pub accepts_followers: bool,
@@ -68,9 +68,9 @@ pub struct ControllerModeState {
     pub id: BrokerId,
     /// The confirm offset, up to which consumers may see the log.
     pub confirmed: PhysicalOffset,
-    /// `asyncLearner`.
+    /// `asyncLearner`: the broker only replicates, and is never elected.
     pub is_learner: bool,
-    /// Whether the broker follows a master that has told it its HA address.
+    /// Whether the broker has a master and knows that master's HA address.
     pub knows_master: bool,
     /// Whether the master is a Java broker.
     pub master_is_java: bool,
@@ -213,7 +213,7 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Creates the sender for a new link. `term` is the link's term in a DLedger group.
+    /// Creates the sender for a new link. `term` is the link's term; `None` with a static master and slave.
     #[must_use]
     pub fn new(options: LinkOptions, dialect: Dialect, term: Option<Term>, now: Moment) -> Sender {
         Sender {

@@ -67,7 +67,7 @@ pub enum Error {
         queues: PathBuf,
         /// The checkpoint file.
         checkpoint: PathBuf,
-        /// The marker file that makes the broker resync from another one.
+        /// The marker file (`give-way`) that an operator creates to make the broker resync from another one.
         give_way: PathBuf,
     },
     /// The quarantine directory holds too many logs. An operator must review and remove some.
@@ -157,7 +157,7 @@ pub enum AppendError {
     /// The disk has no space left, or its usage exceeds `diskSpaceWarningLevelRatio`.
     #[error("the disk is full: {0}")]
     DiskFull(String),
-    /// The store is stopping.
+    /// The store is stopping and accepts no more writes.
     #[error("the store is stopping")]
     NotWritable,
     /// The store is a follower, and only the master accepts messages.
@@ -166,7 +166,7 @@ pub enum AppendError {
     /// Replicated bytes were passed to a store that is the leader.
     #[error("this broker accepts messages itself and does not replicate a master's log")]
     NotFollowing,
-    /// The log is being truncated, or one of its files is being created.
+    /// The log is being truncated, or one of its files is being created. The caller can retry shortly.
     #[error("the end of the log is being prepared, try again")]
     Busy,
     /// The master's bytes do not start at the end of the replica's log.

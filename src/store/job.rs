@@ -1,5 +1,8 @@
-//! Jobs: the store's blocking work. The store decides what should run. Its owner runs each job where blocking is
-//! allowed and passes the result back.
+//! Jobs: the store's blocking work. The store decides what should run. The task that owns the store runs each job where
+//! blocking is allowed and passes the result back.
+//!
+//! A queue's tail is its newest entries (units), which are in memory and not yet in a file. A segment is one commit log
+//! file.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -82,7 +85,7 @@ pub(super) enum Work {
     Quarantine { from: PhysicalOffset, dir: PathBuf },
     /// Truncate the log.
     Truncate { to: PhysicalOffset, checkpoint: Checkpoint },
-    /// A step of the timer wheel.
+    /// Run one batch of timer wheel work.
     TimerStep(Box<TimerStep>),
     /// Flush and close the store. This is the last job.
     Stop(Stop),
@@ -100,9 +103,9 @@ pub(super) struct WriteTails {
 pub(super) struct CheckpointWork {
     pub(super) queue_files: Vec<QueueFile>,
     pub(super) index_files: Vec<u64>,
-    /// Queues whose files must be trimmed of dropped entries.
+    /// Queues that were truncated or restarted, and whose files still hold dropped entries that must be erased.
     pub(super) shortened: Vec<Arc<Queue>>,
-    /// `index_time` is filled in when the index is synced.
+    /// The checkpoint to save. The job fills in its `index_time` after it has fsynced the index.
     pub(super) checkpoint: Checkpoint,
 }
 
@@ -110,7 +113,8 @@ pub(super) struct Stop {
     pub(super) sync_range: (PhysicalOffset, PhysicalOffset),
     pub(super) tails: WriteTails,
     pub(super) wheel: Option<Box<TimerStep>>,
-    /// Whether all confirmed records are in their queues, so that the next startup needs no crash recovery.
+    /// Whether all records that are ready for dispatch are in their queues, so that the next startup needs no crash
+    /// recovery.
     pub(super) is_clean: bool,
     pub(super) lock: Option<Box<dyn LockGuard>>,
 }
@@ -288,7 +292,7 @@ fn write_queues(
                 written.files.extend(files.into_iter().map(|file| QueueFile { queue: Arc::clone(queue), file }));
             }
             Err(error) => {
-                // Relist this queue and the remaining ones, which were taken from the list too.
+                // Put this queue and the remaining ones back on the write list, since they were all taken from it.
                 queues[index..]
                     .iter()
                     .for_each(|queue| shared.queues.add_to_write_lists(queue, queue.relist(selection)));
@@ -378,14 +382,15 @@ fn delete_segments(
     let advanced = affected.iter().map(|queue| shared.queues.advance_min(queue, log_start)).fold(Ok(()), Result::and);
     shared.queues.ends_file.check_expired(&all);
     let (store, dir) = (&shared.options.store, &shared.options.store.commit_log);
-    // Use the reserve only if these files are on its disk, so that deleting them frees the space to recreate it.
+    // The reserve file holds back disk space for emergencies. Use it only if these log files are on its disk, so that
+    // deleting them frees the space to recreate it.
     let is_one_disk = disk.device(dir).ok() == disk.device(&store.root).ok();
     shared.queues.ends_file.save_expired(disk, &shared.queues, is_one_disk.then(|| store.reserve()).as_deref());
     for base in segments {
         let path = shared.log.path_of(*base);
         disk.remove(&path).map_err(Error::io("delete", &path))?;
-        // Fsync after each deletion, so that a power loss leaves no gap in the file sequence and no queue trimmed ahead
-        // of it.
+        // Fsync after each deletion. A power loss then leaves no gap in the file sequence, and cannot restore a log
+        // file whose queue files are already deleted.
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
         *deleted += 1;
     }

@@ -95,10 +95,11 @@ pub struct Append {
 pub enum Entry<'a> {
     /// New messages for any queues.
     Messages(&'a Append),
-    /// Copies of messages that the log has accepted before. `maxMessageSize` does not apply: it may have been lowered
-    /// since.
+    /// Messages that are appended again after the log has accepted them once. `maxMessageSize` does not apply, because
+    /// it may have been lowered since.
     Copies(&'a Append),
-    /// Messages for one queue that another task has prepared.
+    /// Messages for one queue whose CRCs and hashes another task has already computed. Unrelated to prepared (half)
+    /// transactional messages.
     Prepared {
         /// The topic that they were prepared for.
         topic: &'a Arc<str>,
@@ -130,14 +131,14 @@ pub struct Appended {
     pub queue_offset: QueueOffset,
     /// Where each record starts.
     pub physical: SmallVec<[PhysicalOffset; 1]>,
-    /// End of the last record: durable once the log is flushed up to here.
+    /// End of the last record. The messages are durable once the log is flushed up to here.
     pub end: PhysicalOffset,
     /// Store time of all its records.
     pub store_time: Millis,
 }
 
 impl Appended {
-    /// Bytes of its records, which lie together in one file (Java: `wroteBytes`).
+    /// Returns the total size of the records, which are contiguous in one file (Java: `wroteBytes`).
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let start = self.physical.first().copied().unwrap_or(self.end);

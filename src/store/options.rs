@@ -19,15 +19,16 @@ pub struct Options {
     pub physical_memory_bytes: u64,
     /// Files of this store that may be open at a time.
     pub open_files_max: usize,
-    /// Set if the log belongs to a replication group that commits records. Neither the running store nor recovery then
-    /// dispatches beyond the commit offset, except for records that were already readable.
+    /// Set if the log belongs to a replication group that commits records; the value says where the initial commit
+    /// offset comes from. Neither the running store nor recovery then dispatches beyond the commit offset, except for
+    /// records that were already readable.
     pub commits: Option<CommitOffsetSource>,
     /// Whether committed data may still be truncated, because a Controller may elect a replica that lacks it.
     pub revocable_commits: bool,
     /// Whether the store is resyncing from another broker. Its commit log may then be missing even though queues exist.
     pub is_resyncing: bool,
-    /// The owning broker, and a random number that becomes the copy id if the directory is new or was copied. `None`
-    /// for a store without an owner yet.
+    /// The owning broker, and a random number. If the directory is new or was copied, the number becomes the id that
+    /// identifies this replica in the ownership marker. `None` for a store without an owner yet.
     pub owner: Option<(StoreOwner, u64)>,
 }
 
@@ -36,7 +37,7 @@ pub struct Options {
 pub enum CommitOffsetSource {
     /// The commit offset is unknown: the directory is new, or belonged to a master or a slave.
     Unknown,
-    /// The directory belonged to a group member, which saved its commit offset in the checkpoint.
+    /// The directory belonged to a member of a replication group, which saved its commit offset in the checkpoint.
     InCheckpoint,
 }
 

@@ -1,4 +1,5 @@
-//! The store's role, leader or follower, and the switch between the two while the store is open.
+//! The store's role, leader or follower, and the switch between the two while the store is open. A store leads if its
+//! broker is a master or DLedger leader, and follows if the broker is a slave or DLedger follower.
 //!
 //! ```text
 //!             follow_master: immediately
@@ -27,7 +28,7 @@ pub(super) enum Role {
 /// The progress of a follower's promotion to leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Promotion {
-    /// It stays a follower.
+    /// No promotion is requested, so the store stays a follower.
     NotRequested,
     Requested,
     /// A job is scanning the undispatched records for their queue offsets.

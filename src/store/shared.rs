@@ -1,4 +1,4 @@
-//! The state shared by a store's owner, its jobs and its readers.
+//! The state shared by the task that owns a store, its jobs and its readers.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -46,9 +46,10 @@ pub(super) struct Shared {
     pub(super) newest_time: AtomicI64,
     /// Space on the file systems as of the last disk usage check.
     disks: Mutex<Disks>,
-    /// The last write of the log found no space, or the disk is too full for more.
+    /// Whether the last write of the log found no space, or the disk is too full for more.
     pub(super) is_full: AtomicBool,
-    /// Copies of the owner's [`super::retention::disk_limits::ByteLimits`].
+    /// The log positions up to which sends and pending work may be written. They are copies of the owner's
+    /// [`super::retention::disk_limits::ByteLimits`].
     pub(super) sends_until: AtomicI64,
     pub(super) pending_until: AtomicI64,
     /// The offset below which retention waits for needed records to be appended again, or 0 if it is not waiting.

@@ -86,7 +86,8 @@ pub struct Store {
     first_lost: Option<PhysicalOffset>,
     has_lost_messages: bool,
     has_lost_power: bool,
-    /// The log position as of which the saved ends reported by another broker are valid (see `end_offsets.rs`).
+    /// The log position of another broker at the time that it reported the queues' max offsets which are now saved here
+    /// (see `end_offsets.rs`).
     pub(super) reported_ends_position: Option<PhysicalOffset>,
 }
 
@@ -163,7 +164,7 @@ impl Store {
     }
 
     /// Rejects all appends until [`Store::epoch_saved`]. Used by a master that started without disk space to save its
-    /// new epoch.
+    /// new epoch, the number of its period as master.
     pub fn await_epoch(&mut self) {
         self.awaits_epoch = true;
     }
@@ -267,7 +268,8 @@ impl Store {
         }
     }
 
-    /// Dispatches confirmed messages, which makes them readable, up to the limit on in-memory queue entries.
+    /// Dispatches messages up to [`Store::confirmed`], which makes them readable (Java: `doReput`). Stops early at the
+    /// limit on in-memory queue entries.
     pub fn reput(&mut self, arrivals: &mut Vec<Arrival>) {
         if self.is_truncating() {
             return;

@@ -81,7 +81,8 @@ pub fn java_conf(name: &str, port: u16, store: &Path) -> String {
     )
 }
 
-/// A container that runs inside the test process.
+/// A container that runs inside the test process. `folder` is its temporary directory, and `admin` and `namesrv` are
+/// the addresses of its admin port and its NameServer.
 pub struct Running {
     pub container: Container,
     pub folder: TempDir,
@@ -173,7 +174,7 @@ pub async fn get(address: SocketAddr, path: &str) -> Outcome<(u16, String)> {
     Ok((status, body.to_owned()))
 }
 
-/// A client of brokers, NameServers and containers.
+/// A test client that sends requests to brokers, NameServers and containers.
 pub struct Peer {
     client: Client,
 }
@@ -380,7 +381,7 @@ pub fn pull_command(topic: &str, from: QueueOffset) -> Command {
     command
 }
 
-/// Waits until `condition` holds.
+/// Waits until `condition` holds, and panics after `DEADLINE`. `what` describes the condition for the panic message.
 pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnMut() -> F) {
     let waiting = async {
         while !condition().await {

@@ -1,4 +1,9 @@
 //! Tests of administrative requests: topics, groups, statistics, broker configuration and forwarding to clients.
+//!
+//! The test broker is named `b` and belongs to cluster `c`, so both names are system topics. Response codes: 0 SUCCESS,
+//! 1 SYSTEM_ERROR, 3 REQUEST_CODE_NOT_SUPPORTED, 16 NO_PERMISSION, 17 TOPIC_NOT_EXIST, 26 SUBSCRIPTION_GROUP_NOT_EXIST,
+//! 29 INVALID_PARAMETER, 206 CONSUMER_NOT_ONLINE. Requests forwarded to clients: 307 GET_CONSUMER_RUNNING_INFO, 309
+//! CONSUME_MESSAGE_DIRECTLY.
 
 use crate::broker::clients::handler::broker_to_client::merge_consumer_status;
 use crate::broker::engine::action::Action;
@@ -352,7 +357,8 @@ fn broker_config_updates_are_validated_and_applied() {
 }
 
 /// A restarted Java master waits forever for a group member that does not respond to GET_TIMER_CHECK_POINT, and adopts
-/// any checkpoint whose version is not lower than its own.
+/// any checkpoint whose version is not lower than its own. The response therefore has the current time, zero offsets
+/// and the state version -1, which is lower than any real version.
 #[test]
 fn the_timer_checkpoint_for_a_java_master_is_empty() {
     let mut bench = Bench::new();

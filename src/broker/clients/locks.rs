@@ -66,7 +66,7 @@ impl Locks {
         }
     }
 
-    /// Whether some queue of the group is locked, that is, the group consumes in order.
+    /// Returns whether the group holds an unexpired lock on any queue, which means that it consumes in order.
     #[must_use]
     pub fn has_active_lock(&self, now: Moment, group: &str) -> bool {
         self.groups.get(group).is_some_and(|held| held.values().any(|lock| !lock.is_expired(now)))
@@ -94,7 +94,8 @@ mod tests {
         LockedQueue { topic: "t".into(), broker_name: "b".into(), queue_id: id }
     }
 
-    /// Runs lock requests of (time, client, queue ids) and compares what each was granted.
+    /// Runs lock requests, each given as (time in milliseconds, client id, queue ids), and asserts the queue ids
+    /// granted to each.
     fn check(requests: &[(i64, &str, &[i32])], granted: &[&[i32]]) {
         let mut locks = Locks::default();
         let got: Vec<Vec<i32>> = requests

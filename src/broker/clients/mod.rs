@@ -1,8 +1,8 @@
 //! Connected producers and consumers, and the queue locks of ordered consumers (Java: `ClientManageProcessor`,
 //! `ProducerManager`, `ConsumerManager`, `RebalanceLockManager`, `Broker2Client`).
 //!
-//! Nothing here is persisted: after a restart, clients register and lock again. The state knows nothing about topics,
-//! offsets, delay levels, the broker's role or waiting responses.
+//! Nothing here is persisted: after a restart, clients register and lock again. `Clients` does not depend on topics,
+//! offsets, delay levels, the broker's role or waiting responses; only `handler` uses those.
 
 pub mod handler;
 pub mod lock_quorum;

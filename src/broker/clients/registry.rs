@@ -41,8 +41,8 @@ pub type Members = BTreeMap<ConnectionId, Member>;
 #[derive(Debug, Default)]
 pub struct Producers {
     groups: BTreeMap<String, Members>,
-    /// Index of all members as (client id, connection, group), used to find the requester of a reply message by its
-    /// client id.
+    /// Index of all members as (client id, connection, group). In request-reply messaging, it finds the connection of
+    /// the producer to which a reply is addressed.
     by_client: BTreeSet<(Arc<str>, ConnectionId, String)>,
 }
 
@@ -136,7 +136,8 @@ pub struct ConsumerGroup {
     pub subscriptions: BTreeMap<String, SubscriptionData>,
     /// The connected members.
     pub members: Members,
-    /// The fingerprint of the group's last heartbeat, or 0 for a version 1 heartbeat.
+    /// The fingerprint (the client's hash of its heartbeat data) of the group's last heartbeat, or 0 for a version 1
+    /// heartbeat.
     pub fingerprint: i32,
 }
 

@@ -1,4 +1,7 @@
 //! Tests of heartbeats, group change notifications, queue locks and client metrics.
+//!
+//! `heartbeat(n, ..)` comes from `client-n` on connection `n`. Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 23
+//! SUBSCRIPTION_PARSE_FAILED.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;

@@ -1,4 +1,8 @@
-//! Actions: the side effects that the core requests. They are carried out in the order in which they were produced.
+//! Actions: the side effects that the core (the broker's state and logic, without I/O) requests. They are carried out
+//! in the order in which they were produced.
+//!
+//! A `then` field says what to do with the action's result. A reader is a task that reads the store outside the
+//! broker's actor.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -31,33 +35,33 @@ pub use super::request::RequestId;
 pub use crate::broker::metadata::persistence::ConfigFile;
 pub use crate::broker::offsets::reset_plan::OffsetSearch;
 
-/// A side effect for the machine or the actor to carry out.
+/// A side effect. `Machine` carries out those that change the store, and the broker's actor task all others.
 #[derive(Debug)]
 pub enum Action {
     /// Sends a response. Every request gets exactly one.
     Reply {
         /// The request to respond to.
         to: RequestId,
-        /// The response. The reply slot sets its opaque and flags.
+        /// The response. Its `opaque` and flags are set when it is sent.
         response: Command,
     },
-    /// Counts the body of a response that is waiting for durability against the outbound byte limit until it is sent.
+    /// Counts a response's body against its connection's outbound byte limit while the response waits for durability.
     ChargeResponse {
         /// The request that the response belongs to.
         to: RequestId,
         /// The size of the body.
         bytes: usize,
     },
-    /// Appends messages. All appends of a batch become one write. The result goes to `Core::on_appended`.
+    /// Appends messages. Appends that are pending together become one write. The result goes to `Core::on_appended`.
     Append {
-        /// The messages, one or a client's batch.
+        /// A single message or a client's batch.
         messages: Append,
         /// What to do with the result.
         then: AfterAppend,
     },
-    /// Appends a send accepted by the fast path. The result goes to `Core::on_plain_appended`.
+    /// Appends a send accepted by the fast path. The result goes to `Core::on_fast_path_appended`.
     AppendFastPath(AcceptedSend),
-    /// Responds to a send with a response that has not been built yet.
+    /// Responds to a send, and leaves the work of building the response to the connection's task.
     RespondLazily {
         /// The request to respond to.
         to: RequestId,
@@ -97,7 +101,8 @@ pub enum Action {
         /// The first queue offset to read.
         from: QueueOffset,
     },
-    /// Reads the store on behalf of a feature. The result is the event that the scan returns.
+    /// Runs a scan: a store read that a feature, such as POP, defines for its own use. The result is the event that the
+    /// scan returns.
     Scan(Arc<dyn Scan>),
     /// Looks up a timestamp's offset in several queues. The result is `Event::OffsetsFound`.
     FindOffsets {
@@ -120,7 +125,7 @@ pub enum Action {
         /// The original request, which receives the client's response.
         then: RequestId,
     },
-    /// Pushes a request-reply reply message to the requesting client. The result is `Event::ReplyPushed`.
+    /// Pushes a reply message (request-reply messaging) to the requesting client. The result is `Event::ReplyPushed`.
     PushReply {
         /// The client's connection.
         to: ConnectionId,
@@ -173,7 +178,7 @@ pub enum Action {
         term: Term,
         /// The leader of the term, or `None` to stop replicating.
         leader: Option<MemberId>,
-        /// The leader's request address, once the leader has announced it.
+        /// The address at which the leader serves remoting requests, once it has announced it.
         request_address: Option<SocketAddr>,
     },
     /// Sets the Controller-elected master to replicate from, if there is one. Links of other epochs are dropped.
@@ -237,14 +242,16 @@ pub enum Action {
         /// The operation that needs the response.
         then: AfterCall,
     },
-    /// Gives the store the max offsets of queues whose messages this replica's log will not contain.
+    /// Gives the store the master's max offsets of queues whose messages this replica's log will not contain, because
+    /// it starts after them.
     AdoptQueueEnds {
         /// The max offset of each queue.
         ends: QueueEnds,
     },
     /// Discards the offsets set by `AdoptQueueEnds`, because they belong to a different commit log.
     ClearQueueEnds,
-    /// Forwards a message that this slave may not store to another master. The result is `Event::Escaped`.
+    /// Forwards a message that this slave may not store to another master (Java: `EscapeBridge`). The result is
+    /// `Event::Escaped`.
     Escape {
         /// The message.
         message: Box<NewMessage>,
@@ -303,9 +310,10 @@ impl AfterAppend {
 pub enum AfterAppend {
     /// A producer's send.
     Send(Box<crate::broker::send::handler::PendingSend>),
-    /// A record of the lite topic journal. No request waits for it.
+    /// A record of the lite topic journal, a system topic that records the lifecycle of lite topics. No request waits
+    /// for it.
     LiteJournal,
-    /// A transaction ends, or its half message is copied.
+    /// A record that ends a transaction, or a new copy of its half message.
     Transaction(Box<crate::broker::transactions::TransactionWrite>),
     /// A consumer's reply message (request-reply).
     Reply {
@@ -329,7 +337,7 @@ pub enum AfterAppend {
         /// The durability required before responding.
         durability: Durability,
     },
-    /// A delayed message came due.
+    /// The delivery of a delayed message that is due.
     Delayed {
         /// Delay level, from 1.
         level: usize,
@@ -338,12 +346,13 @@ pub enum AfterAppend {
         /// The topic it was delivered to.
         topic: Arc<str>,
     },
-    /// A timer message that is delivered or copied forward, or the progress record that follows such messages.
+    /// A timer message that is delivered or copied forward (appended again before its commit log file expires), or the
+    /// progress record that says which timers have been delivered.
     Timer {
         /// The destination topic.
         topic: Arc<str>,
     },
-    /// The tombstone of a topic that an operator deleted.
+    /// The tombstone of a topic: the commit log record that marks its deletion by an operator.
     Tombstone {
         /// The request to respond to. `None` for a retry topic that is deleted along with its topic or group.
         to: Option<RequestId>,
@@ -364,7 +373,7 @@ pub enum AfterAppend {
         /// The responses to send once the change is committed.
         responses: Vec<(RequestId, Command)>,
     },
-    /// A checkpoint, an ack, or the copy of a popped message.
+    /// A POP checkpoint, a POP ack, or the copy of a popped message.
     Pop(crate::broker::pop::PopAppendTag),
     /// Consumer offsets of a DLedger group.
     Offsets {
@@ -404,7 +413,7 @@ pub enum AfterCall {
 /// The purpose of a message forwarded to another master, which determines how the result is handled.
 #[derive(Debug)]
 pub enum AfterEscape {
-    /// An open transaction is handed over.
+    /// The half message of an open transaction, which another master takes over.
     HalfMessage {
         /// Identifies the period as acting master in which this slave forwarded the message.
         generation: u64,
@@ -413,7 +422,7 @@ pub enum AfterEscape {
     },
     /// A timer message that came due.
     Timer(Box<NewMessage>),
-    /// A delayed message came due.
+    /// A delayed message that is due.
     Delayed {
         /// Delay level, from 1.
         level: usize,
@@ -438,7 +447,7 @@ pub enum AfterEscape {
 pub enum AfterRecord {
     /// CONSUMER_SEND_MSG_BACK.
     SendBack(Box<crate::broker::retry::handler::send_back::SendBack>),
-    /// CONSUME_MESSAGE_DIRECTLY: the record goes to a client as body.
+    /// CONSUME_MESSAGE_DIRECTLY: the record becomes the body of a request to a client.
     ConsumeDirectly {
         /// The request to respond to.
         to: RequestId,

@@ -1,6 +1,6 @@
 //! Change tracking for tables that are persisted to a file.
 
-/// Counts the changes of a table; the count starts anew with the process.
+/// Counts the changes of a table. The count is not persisted, so it starts at 0 after a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChangeCounter {
     count: u64,

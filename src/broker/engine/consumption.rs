@@ -1,6 +1,7 @@
-//! Consumption state: consumer offsets, suspended pulls, filters and request modes.
+//! Consumption state: consumer offsets, suspended pulls, filters and request modes (pull or POP).
 //!
-//! This state must not depend on connected clients, topics, delay levels, leadership or other pending responses.
+//! This state must not depend on connected clients, topics, delay levels, the broker's role, or waiting responses other
+//! than pulls.
 
 use crate::broker::filter::sql::FilterCache;
 use crate::broker::offsets::ConsumerOffsets;
@@ -10,12 +11,12 @@ use crate::broker::pull::long_poll::PendingPulls;
 /// Consumer offsets, suspended pulls, filters and request modes.
 #[derive(Debug, Default)]
 pub struct Consumption {
-    /// `consumerOffset.json`.
+    /// The consumer offsets, saved in `consumerOffset.json`.
     pub offsets: ConsumerOffsets,
     /// Pulls that wait for a message.
     pub pending_pulls: PendingPulls,
     /// The parsed SQL92 expressions of subscriptions.
     pub filters: FilterCache,
-    /// `messageRequestMode.json`.
+    /// Whether each group consumes a topic by pull or by POP, saved in `messageRequestMode.json`.
     pub request_modes: RequestModes,
 }

@@ -1,5 +1,7 @@
-//! The context that every feature may read during a turn: the time, the configuration, the store view and the broker's
+//! The context that all request handlers may read: the time, the configuration, a view of the store and the broker's
 //! role.
+//!
+//! It is called `Turn` after the broker's unit of work: a turn is the handling of one batch of requests and events.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,9 +13,10 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::raft::MemberId;
 use crate::store::View;
 
-/// The shared context of the current turn.
+/// The context that handlers share during a turn. It lives as long as the broker, and its `time` is updated for each
+/// event.
 pub struct Turn {
-    /// The time of the event being handled. A `now` parameter passed alongside is its wall-clock part.
+    /// The time of the event being handled. If a function also takes `now: Millis`, that equals `time.wall`.
     pub time: Now,
     /// The current configuration, including runtime changes.
     pub config: Arc<Broker>,
@@ -66,7 +69,7 @@ impl Turn {
         SocketAddr::new(self.config.addresses.client, self.config.ports.main)
     }
 
-    /// `flushDiskType`.
+    /// Returns the configured `flushDiskType`.
     #[must_use]
     pub fn flush_disk_type(&self) -> FlushDiskType {
         self.config.store.flush.disk
@@ -78,13 +81,14 @@ impl Turn {
         self.flush_disk_type() == FlushDiskType::Sync
     }
 
-    /// Returns the offset up to which the commit log is as durable as the flush mode promises.
+    /// Returns the offset up to which the commit log counts as durable: the flushed offset with SYNC_FLUSH, otherwise
+    /// the end of the log.
     #[must_use]
     pub fn durable_offset(&self) -> PhysicalOffset {
         if self.waits_for_flush() { self.view.flushed() } else { self.view.log_range().1 }
     }
 
-    /// `syncFlushTimeout`.
+    /// Returns the configured `syncFlushTimeout`.
     #[must_use]
     pub fn sync_flush_timeout_millis(&self) -> i64 {
         i64::try_from(self.config.store.flush.sync_timeout.as_millis()).unwrap_or(i64::MAX)

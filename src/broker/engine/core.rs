@@ -1,7 +1,8 @@
-//! The pure decision logic of a broker: it takes the state, the time and an event, and produces actions.
+//! The core: a broker's state and decision logic, without I/O. It takes the time and an event, and produces actions.
 //!
 //! Besides its own tables, the core reads only the in-memory part of the store's view, such as queue offset ranges.
-//! Anything that may block is an action whose result returns as an event.
+//! Anything that may block is an action whose result returns as an event. A feature is one area of the broker, such as
+//! POP or transactions. A turn is the handling of one batch of events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +95,7 @@ pub struct LoadedMetadata {
     pub request_modes: Option<Vec<u8>>,
     /// `consumerOrderInfo.json`.
     pub order_info: Option<Vec<u8>>,
-    /// The epochs of its log, as they are on disk.
+    /// The epochs from the epoch file, which record which master wrote each part of the commit log.
     pub epochs: Epochs,
     /// The slaves known to this master before it restarted.
     pub slaves: SlavesFile,
@@ -104,7 +105,7 @@ pub struct LoadedMetadata {
 
 /// A broker's state: the independent states of its features, and the context that they share.
 pub struct Core {
-    /// Time, settings, log and role.
+    /// The context that all features share: time, configuration, store view and role.
     pub turn: Turn,
     pub(crate) metadata: Catalogue,
     pub(crate) clients: Clients,
@@ -353,8 +354,8 @@ impl Core {
         append_metadata_changes(&mut self.metadata, &self.ha, &self.turn, now, first_new_action, actions);
     }
 
-    /// Runs after every batch of events: handles timeouts and due work, and saves or announces changes. `day` is the
-    /// number of the local day.
+    /// Runs after every batch of events: handles timeouts and due work, and saves or announces changes. `day` numbers
+    /// the current day in local time; daily statistics roll over when it changes.
     pub fn run_maintenance(&mut self, now: Now, day: i64, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
         let steady = self.turn.time.steady;
@@ -445,7 +446,8 @@ impl Core {
         notify_consumer_ids_changed(&self.metadata, &self.turn, &changed, actions);
         self.pop.on_connection_closed(connection, &self.turn, actions);
         for pull in self.consumption.pending_pulls.release_connection(connection) {
-            // The connection is closed, so this response only serves to release the reply slot.
+            // The connection is closed, so this response is never delivered. It only makes the actor drop its entry for
+            // the request.
             actions.push(Action::Reply { to: pull.to, response: ok() });
         }
     }

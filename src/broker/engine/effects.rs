@@ -1,7 +1,8 @@
-//! The output of a feature's state.
+//! Effects: the side effects that the state of one feature (such as POP or transactions) requests.
 //!
-//! State reports what should happen as values of its own effect type. The feature's handler converts each one into an
-//! action of the engine. Effects are converted as they are pushed, so they keep their order and need no buffer.
+//! That state does not depend on the broker-wide `Action` type. It pushes values of its own effect type instead, and
+//! the feature's handler defines their conversion into actions. Effects are converted as they are pushed, so they keep
+//! their order and need no buffer.
 
 /// A destination for effects of type `E`.
 pub trait Effects<E> {

@@ -1,4 +1,7 @@
-//! Events: the inputs of the core.
+//! Events: the inputs of the core, which is the broker's state and logic without I/O.
+//!
+//! A reader is a task that reads the store outside the broker's actor. A scan is a store read that a feature, such as
+//! POP, defines for its own use.
 
 use std::sync::Arc;
 
@@ -35,7 +38,8 @@ pub enum Event {
     },
     /// A connection has ended.
     ConnectionClosed(ConnectionId),
-    /// A connection for which a scan was postponed has outbound capacity again, or has closed.
+    /// A connection has outbound capacity again, or has closed. An earlier scan was postponed because the connection
+    /// was congested.
     CongestionCleared(ConnectionId),
     /// A reader responded to a pull with messages.
     PullCompleted(PullCompleted),
@@ -77,7 +81,7 @@ pub enum Event {
     DelayedRead {
         /// Delay level, from 1.
         level: usize,
-        /// The first offset asked for.
+        /// The first queue offset that was requested.
         from: QueueOffset,
         /// The entries starting at `from`, or the error.
         entries: Result<Vec<DelayedEntry>, String>,
@@ -185,8 +189,9 @@ pub struct DelayedEntry {
     pub record: Option<Bytes>,
     /// Whether the record is missing although it has not expired. Another replica may still have it.
     pub is_corrupt: bool,
-    /// Whether a timer message on disk already replaces this message. `None` if its commit log file was not about to
-    /// expire when it was read.
+    /// Whether the message has already been copied forward, that is, appended again as a timer message so that it
+    /// survives the expiry of its commit log file, and the copy is on disk. `None` if the file was not about to expire
+    /// when it was read.
     pub is_copied_forward: Option<bool>,
 }
 

@@ -1,4 +1,7 @@
-//! The machine: a broker's core and store, without tasks or network. It defines the order of the steps of a turn.
+//! The machine: a broker's core and store, without tasks or network.
+//!
+//! The core is the broker's state and logic, without I/O. A turn is the handling of one batch of inputs, and the
+//! machine defines the order of its steps:
 //!
 //! ```text
 //! Raft events -> replication, finished jobs, reads -> requests                 all inputs are handled first
@@ -8,6 +11,9 @@
 //!
 //! The owner of a machine (the actor, a test or a simulator) supplies inputs and carries out external actions
 //! ([`Host`]). No owner depends on the order above.
+//!
+//! The machine also tells retention what to keep: `pin_from` keeps the log that POP still needs, and `retain_from`
+//! keeps the metadata changes that are not yet saved to a file.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -99,8 +105,8 @@ impl Inputs {
         self.raft_events.is_empty() && self.internal.is_empty() && self.client_events.is_empty()
     }
 
-    /// Whether the last turn used up its budget for parsing filter expressions, and may have left requests here. The
-    /// owner lets other tasks run and then takes another turn.
+    /// Returns whether the last turn used up its budget for parsing filter expressions, in which case some requests may
+    /// still be unhandled. The owner then lets other tasks run and starts another turn.
     #[must_use]
     pub fn must_yield(&self) -> bool {
         self.must_yield
@@ -119,13 +125,13 @@ impl Inputs {
         }
     }
 
-    /// Adds a request for which another task has already run [`PlainSend::prepare`].
+    /// Adds a request for which another task has already run `FastPathSend::prepare`.
     pub fn push_prepared(&mut self, request: Event, fast_path: Option<Box<PlainSend>>) {
         self.client_events.push_back((request, fast_path));
     }
 }
 
-/// A broker's state and its log.
+/// A broker's core and its store.
 pub struct Machine {
     /// The broker's state and decision logic.
     pub core: Core,
@@ -137,8 +143,7 @@ pub struct Machine {
     scratch: Scratch,
 }
 
-/// Buffers reused across turns, so that a small turn does not need more allocations than it has requests. They are
-/// empty between turns.
+/// Buffers that are reused across turns to avoid allocations. They are empty between turns.
 #[derive(Default)]
 struct Scratch {
     actions: Vec<Action>,
@@ -178,7 +183,7 @@ impl Machine {
     }
 
     /// Runs one turn: handles the inputs, their consequences, and any work that is due. Requests may be left over if
-    /// [`Inputs::must_yield`] is true afterwards. `day` is the number of the local day.
+    /// [`Inputs::must_yield`] is true afterwards. `day` numbers the current day in local time, for daily statistics.
     pub fn turn(&mut self, now: Now, day: i64, inputs: &mut Inputs, host: &mut impl Host) {
         let mut actions = std::mem::take(&mut self.scratch.actions);
         for event in inputs.raft_events.drain(..) {
@@ -377,8 +382,8 @@ impl Machine {
 
     /// Lets a master that is waiting to lead start assigning queue offsets, and returns whether it did.
     ///
-    /// The offsets of all existing records must be known, and the data it has fetched must be flushed. If its epoch
-    /// began in data that a power failure then destroyed, the epoch would be lost too and its number reused.
+    /// The store must first know the queue offsets of all existing records. The log must also be flushed: if a power
+    /// failure cut the log before the start of the new epoch, the epoch would be lost and its number reused.
     fn try_become_leader(&mut self, now: Now) -> bool {
         let became_leader = self.core.ha.waits_to_lead()
             && self.store.lead()
@@ -396,8 +401,8 @@ impl Machine {
         became_leader
     }
 
-    /// Detects a failed commit log write. Such a write runs in the turn, so no job reports it. A leader that carried on
-    /// would never commit again and never be replaced.
+    /// Detects a failed commit log write. Such a write runs inside the turn, so no job reports its failure. Without
+    /// this check, a leader would keep its role although it can never commit again.
     fn check_store_failure(&mut self, now: Now, actions: &mut Vec<Action>) {
         if self.failure.is_none()
             && let Some(reason) = self.store.poisoned().map(str::to_owned)

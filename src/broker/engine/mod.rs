@@ -1,10 +1,11 @@
 //! The engine: all state of one broker and the order in which it changes (Java: the wiring in `BrokerController`).
 //!
-//! `machine.rs` runs a turn against the store. `core.rs` holds the state of all features, takes an `Event` and produces
-//! `Action`s. Neither waits for I/O or reads a clock, so the simulators run the same code as the actor.
+//! `core.rs` holds the state of all features (POP, transactions and so on), takes an `Event` and produces `Action`s.
+//! `machine.rs` adds the store and runs turns; a turn handles one batch of events. Neither waits for I/O or reads a
+//! clock, so the simulators run the same code as the broker's actor task.
 //!
-//! The state of a feature may use `context`, `effects`, `event`, `request`, `scan`, `change_counter` and
-//! `internal_messages`. The other modules are for handlers and the runtime.
+//! The state modules of a feature may use `context`, `effects`, `event`, `request`, `scan`, `change_counter` and
+//! `internal_messages`. The other modules are only for request handlers and the runtime.
 //!
 //! Invariant: actions are carried out in the order in which they were produced.
 

@@ -6,7 +6,7 @@ use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::remoting::ConnectionId;
 
-/// Identifies a request that awaits its response. The actor keeps the reply slot under this id.
+/// Identifies a request that awaits its response. The broker's actor uses it to find where to send the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
@@ -25,7 +25,7 @@ pub fn ok() -> Command {
     Command { code: response::SUCCESS, ..Command::default() }
 }
 
-/// A success with a JSON body in Java's dialect.
+/// Returns a success response whose body is JSON in the format that Java expects.
 #[must_use]
 pub fn ok_json(body: &impl serde::Serialize) -> Command {
     Command { body: crate::protocol::json::to_java(body).into(), ..ok() }

@@ -1,5 +1,7 @@
-//! Retention pins: the commit log data that features still need and that retention must keep
-//! (`store/retention/pins.rs`).
+//! Retention pins: the commit log data that is still needed and that retention must keep (`store/retention/pins.rs`).
+//!
+//! Open transactions and delayed messages in a file that is about to expire are copied forward, that is, appended to
+//! the log again. This module also decides which appends are still accepted when the disk is nearly full.
 
 use super::action::AfterAppend;
 use super::consumption::Consumption;
@@ -11,9 +13,9 @@ use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
 use crate::store::{Backlog, Priority};
 
-/// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message. They
-/// are known in every role, and advance once the copies requested by [`crate::store::View::expiring_before`] are
-/// durable.
+/// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message. Both
+/// masters and slaves know them. They advance once the messages before [`crate::store::View::expiring_before`] have
+/// been copied forward and the copies are durable.
 pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
     Backlog {
         half_message: Some(consumption.offsets.get(TRANSACTION_HALF, GROUP, QueueId(0)).unwrap_or_default()),
@@ -23,9 +25,10 @@ pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, 
 }
 
 impl Leadership {
-    /// Returns the offset up to which saved progress may rely on the commit log: the data is flushed, committed by the
-    /// group, and replicated to every connected slave. Slaves matter because they can receive offsets before the log
-    /// data. A disconnected slave is ignored, or it would block retention.
+    /// Returns the offset up to which the commit log is flushed, committed by the group, and replicated to every
+    /// connected slave. Saved consumer and delivery offsets may rely only on records before it. Slaves matter because
+    /// they can receive those offsets before the log data. A disconnected slave is ignored, or it would block
+    /// retention.
     pub(crate) fn safe_end_offset(&self, turn: &Turn) -> PhysicalOffset {
         let local = turn.view.flushed().min(turn.view.dispatched());
         let slowest = self.log.progress.replica_offsets().pop().filter(|_| self.dledger_member().is_none());

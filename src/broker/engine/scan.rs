@@ -1,8 +1,8 @@
-//! Scans: store reads that a feature makes for its own use.
+//! Scans: store reads that a feature (such as POP or transactions) defines for its own use.
 //!
-//! ```text
-//! feature --Action::Scan--> a reader: page cache, then the I/O pool --one Event--> a later turn
-//! ```
+//! The feature requests one with `Action::Scan`. A reader task tries it from the page cache and, if that would block,
+//! on the I/O pool. The result returns as one `Event` to the core (the broker's state and logic), in a later turn
+//! (batch of events).
 
 use std::fmt::Debug;
 
@@ -20,7 +20,8 @@ pub trait Scan: Debug + Send + Sync {
     /// [`ReadError`].
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError>;
 
-    /// Whether the read evaluates SQL92 expressions, so that many like it may follow without a pause.
+    /// Returns whether the read evaluates SQL92 expressions. Many such reads may follow one another, so the reader lets
+    /// the sockets be polled after each.
     fn is_filtering(&self) -> bool {
         false
     }
@@ -34,13 +35,14 @@ pub trait Scan: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// Returns the event to report instead of reading when these recipients are congested. [`Event::CongestionCleared`]
-    /// follows for each. With `None` the read waits for them.
+    /// Returns the event to report instead of reading when these recipients have no outbound capacity.
+    /// [`Event::CongestionCleared`] follows for each of them. If this returns `None`, the read waits for capacity
+    /// instead.
     fn postponed_event(&self, _congested: Vec<ConnectionId>) -> Option<Event> {
         None
     }
 
-    /// Reads on the caller's thread, however long it takes. Like a reader, it tries the page cache first.
+    /// Runs the scan on the caller's thread, blocking if necessary. Like a reader task, it tries the page cache first.
     fn run(&self, view: &View) -> Event {
         let read = match self.read(view, ReadMode::CacheOnly) {
             Err(ReadError::WouldBlock) => self.read(view, ReadMode::Blocking),

@@ -7,7 +7,7 @@ use crate::protocol::record::RecordView;
 use crate::protocol::sql92::Filter;
 use crate::store::{ReadError, ReadMode};
 
-/// The work of one read, in the units of [`crate::protocol::sql92::Evaluation::cost`].
+/// The maximum work of one read, in the units of [`crate::protocol::sql92::Evaluation::cost`].
 const READ_COST_MAX: usize = 500_000;
 
 /// Reading this many bytes of a record costs one unit.
@@ -33,11 +33,11 @@ impl FilterBudget {
         self.spent >= READ_COST_MAX
     }
 
-    /// Evaluates the filter for one message and charges the work.
+    /// Evaluates the filter for one message and adds its cost to the work done.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] on a runtime thread, when this message alone would exceed the budget. An evaluation
-    /// cannot be interrupted, so the read has to be repeated on the I/O pool.
+    /// [`ReadError::WouldBlock`] in a `CacheOnly` read, which runs on an async runtime thread, if this message alone
+    /// would exceed the budget. An evaluation cannot be interrupted, so the read has to be repeated on the I/O pool.
     pub fn matches(&mut self, filter: &Filter, record: &RecordView<'_>) -> Result<bool, ReadError> {
         let properties = record.properties_text();
         let evaluation = filter.prepare(&properties);

@@ -29,11 +29,12 @@ const ANY: &str = "*";
 pub enum RetryOwner {
     /// The POP retries of this group.
     Pop(Arc<str>),
-    /// The retries of the group that the topic is named after: those of one original topic, or all.
+    /// The retries of the pull group, which is the group that the topic is named after. `Some` selects only the retries
+    /// of that original topic.
     Pull(Option<Arc<str>>),
 }
 
-/// Retries that are not delivered any more.
+/// A rule that selects retries which are no longer delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Discard {
     /// The owner of the discarded retries.
@@ -74,7 +75,8 @@ impl Discard {
         attributes.iter().filter_map(|(name, value)| Discard::parse(name, value))
     }
 
-    /// For example `discarded:pop:billing:*` or `discarded:pull:orders:2-3`.
+    /// Returns the name of this discard's attribute, for example `discarded:pop:billing:*` or
+    /// `discarded:pull:orders:2-3`.
     fn attribute_name(&self) -> String {
         let (kind, name) = match &self.owner {
             RetryOwner::Pop(group) => ("pop", &**group),
@@ -99,8 +101,8 @@ impl Discard {
         Some(Discard { owner, queues, end: PhysicalOffset(end.parse().ok()?), time: Millis(time.parse().ok()?) })
     }
 
-    /// Whether it applies to a retry of the group that owns it. A retry that does not name its original queue is kept
-    /// unless all queues are meant.
+    /// Returns whether this discard applies to `record`, which must be a retry of its owner. A retry that does not name
+    /// its original queue matches only a discard for all queues.
     fn covers(&self, record: &RecordView<'_>) -> bool {
         let queue = || record.property(key::ORIGIN_QUEUE_ID)?.parse().ok();
         let matches_topic = || match &self.owner {
@@ -120,7 +122,7 @@ pub struct RetryFilter {
     topic: Arc<str>,
     /// The POP group that reads, or `None` if the reader is the group that the topic is named after.
     pop_group: Option<Arc<str>>,
-    /// The topic may hold pull retries.
+    /// Whether the topic may also hold retries of the group that it is named after.
     has_pull_group: bool,
     discards: Vec<Discard>,
 }
@@ -153,7 +155,8 @@ impl RetryFilter {
         }
     }
 
-    /// Whether the record is the group's own and was not discarded. A pull retry may still be in its delay level.
+    /// Returns whether the record belongs to this filter's group and was not discarded. The record may also be a pull
+    /// retry that still waits in a delay level's queue.
     #[must_use]
     pub fn accepts(&self, record: &RecordView<'_>) -> bool {
         let is_own = match (self.pop_group_of(record), &self.pop_group) {
@@ -194,8 +197,8 @@ impl RetryFilter {
     }
 }
 
-/// Attribute of a shared retry topic whose pull group was deleted. `mqadmin deleteSubGroup` deletes `%RETRY%group`
-/// next, and means only that group's part.
+/// Attribute that marks a retry topic whose pull group was deleted while POP groups still share the topic. After
+/// deleting a group, `mqadmin deleteSubGroup` deletes `%RETRY%group`, and that must remove only this group's retries.
 pub(crate) const PULL_GROUP_DELETED: &str = "pull.group.deleted";
 
 /// Returns the group's filter for `pair.topic`, or `None` if that is not one of the group's retry topics.

@@ -1,14 +1,12 @@
 //! SQL92 filtering for pulls. It reads whole records, because only they hold the properties (Java:
 //! `ExpressionMessageFilter`).
 //!
-//! ```text
-//! pull --read--> some messages match: respond
-//!        ^  |--> none match: read on, up to SKIPPED_MESSAGES_MAX; then respond with the next offset
-//!        |  '--> no new messages: suspend
-//!        '-- a message arrives --'
-//! ```
+//! - If some messages match, the pull gets them.
+//! - If none match, the pull reads on. After `SKIPPED_MESSAGES_MAX` messages it gets only the next offset.
+//! - If there are no new messages, the pull is suspended and reads again when one arrives.
 //!
-//! A consumer with a selective filter therefore gets few responses, and never a message that does not match.
+//! A consumer with a selective filter therefore gets few responses, and never a message that does not match. Parsing is
+//! limited per turn, which is one batch of requests handled by the broker.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -37,10 +35,10 @@ pub const UNSUSPENDED_SEARCH_MILLIS: i64 = 5_000;
 /// The maximum total size of cached expressions. Beyond it the cache is cleared, and those in use are parsed again.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 
-/// Parsing one byte of an expression costs as much as hashing this many for a cache lookup.
+/// The cost of parsing one byte of an expression. Hashing one byte for a cache lookup costs 1.
 const PARSE_COST: usize = 16;
 
-/// The work on expressions after which a turn of the broker ends: that of parsing 32 KiB.
+/// The cost of lookups and parsing after which a turn accepts no more requests. It equals the cost of parsing 32 KiB.
 const TURN_COST_MAX: usize = PARSE_COST * (32 << 10);
 
 /// The maximum number of characters of an expression shown in a log line.
@@ -159,7 +157,7 @@ fn filtered_batch(last: ReadResult, records: Vec<u8>, lengths: Vec<usize>) -> Re
 pub struct FilterCache {
     by_expression: HashMap<String, Arc<Filter>>,
     bytes: usize,
-    /// The work on expressions in the present turn.
+    /// The cost of lookups and parsing in the current turn.
     turn_cost: usize,
 }
 

@@ -1,4 +1,8 @@
-//! SQL92 filtering is divided into short slices. These tests count reads and turns, and measure no time.
+//! Tests that SQL92 filtering is divided into short steps. They count reads and turns (batches of requests) instead of
+//! measuring time.
+//!
+//! Each message has a property `shop`, and the filters compare it with `TERMS` values. The `true` passed to
+//! `send_together` allows the send fast path. Response code 23 is SUBSCRIPTION_PARSE_FAILED.
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::filter::budget::FilterBudget;
@@ -15,7 +19,7 @@ const BACKLOG: usize = 200;
 /// No read may evaluate more comparisons than this.
 const READ_COMPARISONS_MAX: usize = 25_000;
 
-/// Builds an expression of about 48 KB that matches `TERMS` shops, starting at `first`.
+/// Builds an expression of about 48 KB: an OR of `TERMS` comparisons such as `shop='s0007'`, numbered from `first`.
 fn shops_expression(first: usize) -> String {
     (first..first + TERMS).map(|shop| format!("shop='s{shop:04}'")).collect::<Vec<_>>().join(" OR ")
 }
@@ -27,14 +31,15 @@ fn broker() -> Bench {
     bench
 }
 
-/// Stores one message for each shop in a single turn.
+/// Stores one message for each name, with that name as its `shop` property, all in a single turn.
 fn produce<'s>(bench: &mut Bench, shop_names: impl Iterator<Item = &'s str>) {
     let send = |shop| command(SEND_MESSAGE_V2, &send_fields("t", "0", &format!("shop\u{1}{shop}\u{2}")), "m");
     bench.send_together(&shop_names.map(send).collect::<Vec<_>>(), true);
     assert!(bench.replies.iter().all(|(_, response)| response.code == 0));
 }
 
-/// A pull, pop or notification that waits for a match.
+/// Builds a long-polling pull, POP or notification request with an SQL92 filter. Only a pull uses the start offset
+/// `from`.
 fn consume_request(code: i32, from: i64, expression: &str) -> Command {
     let from = from.to_string();
     let common = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("maxMsgNums", "32")];

@@ -1,16 +1,18 @@
-//! High availability: how a broker gets its role, and how the brokers of one name replicate each other.
+//! High availability: the assignment of a broker's role, and replication between the brokers with the same
+//! `brokerName`.
 //!
-//! ```text
-//! replication/      the commit log, in every mode     slave_sync/       topics, groups and offsets on a slave
-//! acting_master/    role from the configuration: the pre-online phase, and a slave that acts for its master
-//! dledger/          role from a Raft election         controller_mode/  role from a Controller
-//! ```
+//! - `replication/` replicates the commit log, in every mode.
+//! - `slave_sync/` copies topics, groups and offsets to a slave.
+//! - `acting_master/` applies when the role comes from the configuration. It has the pre-online phase, in which a
+//!   starting broker catches up with its group, and the slave that acts for its master.
+//! - `dledger/` applies when the role comes from a Raft election.
+//! - `controller_mode/` applies when the role comes from a Controller.
 //!
-//! [`Leadership`] holds the state of these features together. Its methods are in their handlers. The features share
+//! [`Leadership`] holds the state of all these modules. Its methods are in their handlers. The modules share
 //! `member_group.rs`, `upstream.rs` and `state_error.rs`.
 //!
-//! Invariant: only these handlers change `Turn::role` and `Turn::identity`. The state knows nothing about clients,
-//! topics, offsets, delay levels or waiting responses.
+//! Invariant: only these handlers change the broker's role and identity (`Turn::role` and `Turn::identity`). The state
+//! knows nothing about clients, topics, offsets, delay levels or waiting responses.
 
 pub mod acting_master;
 pub mod controller_mode;

@@ -3,7 +3,8 @@
 use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
-/// The last known addresses of a slave's master. Both addresses are kept when the master goes down.
+/// The last known addresses of a slave's master, the "upstream" broker that it replicates from. Both addresses are kept
+/// when the master goes down.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upstream {
     /// The request address, as `ip:port`.

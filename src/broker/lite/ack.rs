@@ -1,7 +1,12 @@
 //! ACK_MESSAGE (200051) and CHANGE_MESSAGE_INVISIBLETIME (200053) for lite topics.
 //!
-//! A handle belongs to one delivery, which its pop time identifies. It has no effect once the message was handed out
-//! again, the group was moved, the client was evicted or the lite topic was deleted.
+//! A receipt handle belongs to one delivery, which its pop time identifies. The handle has no effect once the message
+//! was redelivered, the group's offset was reset, another client took over the lite topic (an eviction), or the lite
+//! topic was deleted.
+//!
+//! A *lease* is the in-memory record of a delivered batch that is not fully acknowledged. A handle is *inherited* if it
+//! was issued before the last restart or failover, so that no lease exists for it. A queue's *serial* number changes
+//! when the queue is deleted and recreated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -121,7 +126,7 @@ impl Lite {
         if is_done || !self.inherited.includes(&delivery) {
             return Ok(Some(ok()));
         }
-        // A change of owner under the previous leader may have ended the delivery.
+        // The lite topic may have passed to another client before the restart or failover, which ends the delivery.
         if group.is_exclusive() || group.resets_offset_on_unsubscribe() {
             return Err(stale_handle_error());
         }

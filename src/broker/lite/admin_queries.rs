@@ -1,5 +1,6 @@
 //! mqadmin queries about lite topics, request codes 200074 to 200079. The response bodies use the field names of Java's
-//! `LiteManagerProcessor`.
+//! `LiteManagerProcessor`. A query that needs message store times is completed by a `Scan`, a store read that runs
+//! outside the broker's actor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Evictions: clients of exclusive groups that have lost a lite topic to another client.
 //!
 //! An evicted client may miss the notification and keep the lite topic in the subscription list that it sends
-//! periodically. The eviction lasts until the client drops the name or explicitly subscribes again. Each change is
-//! written to the journal as a JSON line, `[is evicted, group, client, queue]`, so that it survives a restart or
-//! failover.
+//! periodically. The eviction lasts until the client removes the lite topic from that list or explicitly subscribes
+//! again. So that evictions survive a restart or failover, each change is written to the journal (an internal topic,
+//! see `journal.rs`) as a JSON line, `[is_evicted, group, client, queue]`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! Expiry of lite topics that no longer receive messages, whether or not they were consumed (Java:
 //! `LiteLifecycleManager`).
 //!
-//! Only the leader decides on expiry, and it does not delete directly. It writes the decision to the journal, and every
-//! replica applies it from there (`store/consume_queue/lite_deletions.rs`).
+//! Only the master looks for expired lite topics, in a periodic *sweep*. It does not delete them directly. It writes
+//! the decision to the journal (an internal topic, see `journal.rs`), and every replica applies it from there
+//! (`store/consume_queue/lite_deletions.rs`).
 
 use std::sync::Arc;
 
@@ -18,14 +19,15 @@ const EXPIRED_MAX: usize = 1_000;
 /// The longest pause before the next sweep after a sweep has reached `EXPIRED_MAX`.
 const BACKLOG_PAUSE_MILLIS: i64 = 10_000;
 
-/// The schedule of the leader's sweeps for expired lite topics.
+/// The schedule of the master's sweeps for expired lite topics.
 #[derive(Debug, Default)]
 pub(super) struct SweepSchedule {
     next: Moment,
     is_running: bool,
 }
 
-/// A queue that a sweep found to be expired.
+/// A queue that a sweep found to be expired. `serial` changes if the queue is recreated, and `end` is its max offset at
+/// the time of the sweep.
 #[derive(Debug)]
 pub(super) struct ExpiredQueue {
     queue: Arc<str>,

@@ -1,5 +1,8 @@
 //! In-flight messages of lite topics: those delivered to a group and not yet acknowledged (Java:
 //! `MemoryConsumerOrderInfoManager`).
+//!
+//! Each delivered batch is recorded as a *lease*, which blocks its queue for the group until the batch is acknowledged
+//! or its invisible time ends. Leases are keyed by `pair`: the lite topic's queue name and the consumer group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +51,7 @@ impl PopClock {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlightMessage {
     pub(super) offset: QueueOffset,
-    /// The number of deliveries, excluding suspended ones.
+    /// The number of deliveries, excluding those that `QueueLease::suspend` exempted from counting as an attempt.
     pub(super) deliveries: u32,
     pub(super) visible_at: Moment,
     /// The pop time in the first handle of this delivery. `last_pop_time` is the one in the newest handle.

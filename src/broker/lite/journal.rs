@@ -1,8 +1,9 @@
-//! The lite topic journal: decisions that the next leader must know, stored as records of [`LITE_JOURNAL`].
+//! The lite topic journal: decisions that the next master must know, stored as records of the internal topic
+//! [`LITE_JOURNAL`].
 //!
 //! ```text
-//! queue 0  deletions  every replica's store removes the queues; the serving broker removes their offsets
-//! queue 1  evictions  read once by a broker that begins to serve (evictions.rs)
+//! queue 0  deletions  every replica's store removes the queues; the broker that serves consumers removes their offsets
+//! queue 1  evictions  clients that lost a lite topic to another client; read once when a broker begins to serve
 //! ```
 //!
 //! Consumer offsets are saved and replicated separately from the commit log, so the offset table can still hold the
@@ -42,7 +43,7 @@ const RETRY_MILLIS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ReplayState {
-    /// The broker serves no consumers, or records of an earlier leader are not dispatched yet.
+    /// The broker serves no consumers, or records of an earlier master are not dispatched yet.
     #[default]
     Waiting,
     Due(Moment),
@@ -70,7 +71,7 @@ impl Journal {
         self.replay == ReplayState::Done
     }
 
-    /// Returns whether everything that earlier leaders wrote is dispatched.
+    /// Returns whether everything that earlier masters wrote is dispatched.
     pub(super) fn has_dispatched_inherited(&self, view: &View) -> bool {
         view.dispatched() >= self.inherited_end
     }

@@ -1,23 +1,23 @@
 //! Lite topics: very many small queues under one parent topic, each created by its first message (Java:
 //! `PopLiteMessageProcessor`, `LiteSubscriptionRegistry`). A client subscribes to a few and receives each one in order.
 //!
-//! ```text
-//! send with __LITE_TOPIC --> the store adds it to a second queue --arrival--.
-//! subscriptions.rs  which client wants which queue -------------------------+--> ready_queues.rs: hints for each client
-//! inflight.rs       leases, which end by acks or by timeout ----------------'      |
-//! pop.rs            a poll of that client --> lease --> read --> response <--------'
-//! ```
+//! 1. The store dispatches a message that has the property `__LITE_TOPIC` to a second queue, that of its lite topic.
+//! 2. That queue is marked as *ready* (`ready_queues.rs`) for the clients that subscribe to it (`subscriptions.rs`).
+//! 3. A client's poll takes a ready queue, leases a batch of its messages, reads them and responds (`pop.rs`). A
+//!    *lease* records a delivered batch until it is acknowledged or its invisible time ends (`inflight.rs`).
+//! 4. When the lease ends, the queue is marked as ready again.
 //!
 //! As in Java, subscriptions and leases are kept in memory only. Clients repeat their subscriptions every 30 s, and
-//! after a restart or failover a group resumes from its consumer offset. What the next leader must know goes through
-//! the commit log (`journal.rs`): expired lite topics (`expiry.rs`) and evicted clients (`evictions.rs`). `ack.rs`
-//! checks receipt handles, `offset_reset.rs` and `handler/admin.rs` reset and delete, and `admin_queries.rs` serves
-//! mqadmin.
+//! after a restart or failover a group resumes from its consumer offset. The *journal* (`journal.rs`), an internal
+//! topic, records what the next master must know: expired lite topics (`expiry.rs`) and clients that lost a lite topic
+//! to another client (`evictions.rs`). `ack.rs` checks receipt handles, `offset_reset.rs` and `handler/admin.rs` handle
+//! resets and deletions, and `admin_queries.rs` serves mqadmin. A *turn* is one batch of events processed by the
+//! broker's actor.
 //!
 //! Invariants:
 //! - A group has at most one lease per queue, and receives no later message while that lease lasts.
 //! - A group's offset passes only messages that were acknowledged or no longer exist.
-//! - Every event that makes a queue deliverable again leaves a hint.
+//! - Every event that makes a queue deliverable again marks it as ready.
 //! - Nothing is delivered until the offsets reflect every dispatched deletion.
 
 mod ack;
@@ -58,9 +58,10 @@ use crate::store::{Append, LITE_QUEUE};
 /// A broker's state for the consumers of lite topics.
 #[derive(Default)]
 pub struct Lite {
-    /// Whether the broker delivers messages, as the leader or as an acting master.
+    /// Whether the broker delivers messages, as the master or as an acting master.
     is_serving: bool,
-    /// Incremented whenever `is_serving` changes, so that results of earlier reads can be ignored.
+    /// Incremented whenever `is_serving` changes, so that results of earlier reads can be ignored. It is unrelated to
+    /// the Raft term.
     term: u64,
     journal: journal::Journal,
     subscriptions: subscriptions::Subscriptions,
@@ -72,7 +73,7 @@ pub struct Lite {
     polls: pop::SuspendedPolls,
     /// The number of running queue listings for wildcard groups.
     running_listings: usize,
-    /// The number of queues examined for polls in this term.
+    /// The number of queues examined for polls since the broker began to serve.
     examined_queues: usize,
     sweeps: expiry::SweepSchedule,
 }
@@ -87,7 +88,7 @@ impl Lite {
     }
 
     /// Returns when the next poll or lease expires or the journal must be read. The deadline is immediate if a consumer
-    /// was woken too late in the turn to be served.
+    /// with a new poll or ready queue is still waiting to be served.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         if self.journal.is_replayed() && !self.subscriptions.woken_consumers.is_empty() {
             return Some(Moment(0));
@@ -96,7 +97,7 @@ impl Lite {
         [poll, self.leases.next_deadline(), self.journal.next_deadline()].into_iter().flatten().min()
     }
 
-    /// Starts a new term when the broker starts or stops serving consumers, and discards the in-memory state.
+    /// Discards the in-memory state and increments `term`. Called when the broker starts or stops serving consumers.
     fn begin_term(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
         self.release_requests(context, None);
         let mut clock = self.leases.clock;

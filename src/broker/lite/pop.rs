@@ -1,5 +1,9 @@
 //! POP_LITE_MESSAGE (200070): a long poll that waits until one of its client's queues has messages (Java:
 //! `PopLiteMessageProcessor`).
+//!
+//! Messages are first *leased* to the poll, which records them as in flight and blocks their queue for the group, and
+//! are then read from the store. A *turn* is one batch of events processed by the broker's actor. Nothing is delivered
+//! until the *journal* of lite topic deletions (`journal.rs`) has been replayed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +31,8 @@ use crate::store::{LITE_QUEUE, QueueScan, ReadError, ReadMode, ScanLimit, View};
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of queues that one turn examines for all polls together. The next turn continues the work.
 pub(super) const EXAMINED_PER_TURN_MAX: usize = 2_000;
-/// Extra time for which a poll stays suspended while the broker does not know yet whether it has messages for it.
+/// Extra time for which a poll stays suspended past its deadline while the broker has not finished checking for its
+/// messages.
 const POLL_GRACE_MILLIS: i64 = 1_000;
 
 #[derive(Clone, Debug)]
@@ -230,8 +235,8 @@ impl Lite {
                 continue;
             }
             let before = self.leases.remove(&pair).filter(|lease| from < lease.end);
-            // A batch whose first message was not acknowledged is redelivered alone, so that no later message overtakes
-            // it.
+            // If the first message of a batch was not acknowledged, the batch is redelivered without any later
+            // messages, so that none of them overtakes it.
             let end = before.as_ref().map_or(end, |lease| lease.end.min(end));
             let hold = |offset| {
                 let earlier = before.iter().flat_map(|lease| &lease.unacked).find(|held| held.offset == offset);

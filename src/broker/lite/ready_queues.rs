@@ -1,4 +1,5 @@
-//! Ready queues: hints that a queue may have messages for a client, or for all clients of a wildcard group.
+//! Ready queues: the lite topic queues that may have messages for a client, or for all clients of a wildcard group (a
+//! group that receives every lite topic of its parent topic). A ready queue may turn out to be empty.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -61,7 +62,8 @@ impl ReadyQueues {
     }
 }
 
-/// Lists the lite topics of a parent for a wildcard group, outside of the broker's turn: there may be a million.
+/// Lists the lite topics of a parent for a wildcard group. There may be a million, so this runs outside the broker's
+/// actor. `term` is the value of `Lite::term` when the listing started.
 #[derive(Debug)]
 pub(super) struct WildcardListing {
     pub(super) term: u64,

@@ -1,5 +1,8 @@
 //! LITE_SUBSCRIPTION_CTL (200071): subscribing to and unsubscribing from lite topics (Java:
 //! `LiteSubscriptionCtlProcessor`).
+//!
+//! In an exclusive group, a new subscriber of a lite topic *evicts* the previous one. Evictions are recorded in the
+//! *journal*, an internal topic (`journal.rs`), so requests wait until it has been replayed.
 
 use std::sync::Arc;
 
@@ -155,9 +158,11 @@ impl Lite {
     }
 
     /// Returns whether a client of an exclusive group gets a lite topic that appears in its periodic subscription list
-    /// (COMPLETE_ADD). An evicted client is refused and notified again. Some client libraries subscribe only through
-    /// that list, so a list may take over from another list, but never from an explicit subscription (PARTIAL_ADD),
-    /// which is known to be recent.
+    /// (COMPLETE_ADD). An evicted client is refused and notified again.
+    ///
+    /// Some client libraries subscribe only through that list, so the client may replace an owner that also subscribed
+    /// through its list. It never replaces an owner that subscribed explicitly (PARTIAL_ADD), because that subscription
+    /// is known to be recent.
     fn admit_from_list(
         &self,
         context: &mut LiteContext<'_>,

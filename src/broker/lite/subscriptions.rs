@@ -1,8 +1,9 @@
-//! Registry of lite topic subscriptions and of each client's ready queues (Java: `LiteSubscriptionRegistry`,
-//! `LiteEventDispatcher`).
+//! Registry of lite topic subscriptions and of each client's ready queues, which are those that may have messages for
+//! it (Java: `LiteSubscriptionRegistry`, `LiteEventDispatcher`).
 //!
-//! A wildcard is the name prefix that all queues of a parent share. The wildcard clients of a group share one set of
-//! ready queues, so an additional client or a repeated subscription causes no work per lite topic.
+//! A wildcard subscription covers all lite topics of a parent, and is stored as the name prefix that their queues
+//! share. The wildcard clients of a group share one set of ready queues, so an additional client or a repeated
+//! subscription causes no work per lite topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

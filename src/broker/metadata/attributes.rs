@@ -161,7 +161,8 @@ fn failed(reason: String) -> Error {
 mod tests {
     use super::*;
 
-    /// Applies `changes` to attributes written as `name=value,...`, or to a new topic if `current` is `None`.
+    /// Applies `changes` to attributes written as `name=value,...`, or to a new topic if `current` is `None`. An
+    /// expected error starts with its response code: 1 (SYSTEM_ERROR) or 29 (INVALID_PARAMETER).
     fn check(current: Option<&str>, changes: &str, expected: Result<&str, &str>) {
         let to_attributes = |text: &str| -> Attributes {
             let pairs = text.split(',').filter_map(|part| part.split_once('='));

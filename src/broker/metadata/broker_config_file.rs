@@ -94,7 +94,8 @@ mod tests {
         Change { key, from: String::new(), to: to.to_owned(), file: Some("b.conf".into()) }
     }
 
-    /// Asserts that `actions` holds these responses (request id, code) and writes (key, value).
+    /// Asserts that `actions` holds these responses (request id, code) and writes (key, value). Code 0 is SUCCESS and 1
+    /// is SYSTEM_ERROR.
     fn check(actions: &mut Vec<Action>, responses: &[(u64, i32)], writes: &[&[(&str, &str)]]) {
         let mut actual = (Vec::new(), Vec::new());
         for action in actions.drain(..) {

@@ -1,5 +1,7 @@
 //! Destination queue of a delayed, timer or half message that is ready for delivery. Its topic may have lost queues or
 //! been deleted since the message was sent.
+//!
+//! A tombstone is the commit log record that marks the deletion of a topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +49,7 @@ impl Catalogue {
     /// the commit log. Returns `None` if the topic was deleted since then, even if it has been recreated.
     ///
     /// # Errors
-    /// [`Error::Busy`] while a deletion is not confirmed.
+    /// [`Error::Busy`] while a deletion of the topic is in progress and its outcome is not known yet.
     pub fn destination_queue(
         &self,
         turn: &Turn,

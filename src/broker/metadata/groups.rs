@@ -159,7 +159,7 @@ impl Groups {
     }
 
     /// Replaces this table with the master's and returns the groups that were removed. An empty table is ignored,
-    /// because no broker has one.
+    /// because every broker has at least the system groups.
     pub fn adopt_from_master(&mut self, master: SubscriptionGroupTable) -> Vec<Arc<str>> {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = master;
         if subscription_group_table.is_empty() {

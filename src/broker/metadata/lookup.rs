@@ -42,8 +42,8 @@ impl Catalogue {
         self.find_group(turn, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 
-    /// Returns a group, creating it if automatic creation is allowed. A slave, or a broker with too many uncommitted
-    /// changes, returns the default settings without storing them.
+    /// Returns a group, creating it if automatic creation is allowed. A slave, or a DLedger leader with too many
+    /// uncommitted metadata changes, returns the default settings without storing them.
     pub fn find_group(&mut self, turn: &Turn, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         let auto_create = turn.config.topics.auto_create_group;
         match turn.is_slave() || self.uncommitted.is_full() {

@@ -1,20 +1,20 @@
 //! Topics and consumer groups, and the files that store them (Java: `TopicConfigManager`, `SubscriptionGroupManager`).
 //!
-//! ```text
-//! topics.rs, groups.rs   the two tables; table.rs has what they share, attributes.rs their attributes
-//! lookup.rs              lookups for requests, with the error for a missing entry
-//! destination.rs         where a waiting message goes after its topic has changed
-//! undo_log.rs            changes that a DLedger group has not committed yet
-//! uncommitted.rs         where those changes are in the commit log, and which of them no file has yet
-//! persistence.rs         when the JSON files are written; broker_config_file.rs does that for the properties file
-//! creation_latency.rs    how long administrators wait for a change
-//! ```
+//! - `topics.rs` and `groups.rs` hold the two tables. `table.rs` has what they share, and `attributes.rs` their
+//!   attributes.
+//! - `lookup.rs` looks up entries for requests, and returns the client's error for a missing one.
+//! - `destination.rs` picks the queue for a delayed, timer or half message whose topic has changed since it was sent.
+//! - `undo_log.rs` records the changes that a DLedger group has not committed yet.
+//! - `uncommitted.rs` tracks the commit log offsets of those changes, and of changes that are not saved to a file yet.
+//! - `persistence.rs` schedules the writes of the JSON files, and `broker_config_file.rs` those of the properties file.
+//! - `creation_latency.rs` measures the latency of requests that create topics and groups.
 //!
 //! Invariants:
 //! - A change that was acknowledged is on disk.
 //! - In a DLedger group, the files hold only committed changes.
 //!
-//! Every feature may use this state. It knows nothing about clients, offsets, delay levels or the broker's role.
+//! Any other part of the broker may use this state. It knows nothing about clients, offsets, delay levels or the
+//! broker's role.
 
 pub mod attributes;
 pub mod broker_config_file;
@@ -54,11 +54,11 @@ pub struct Catalogue {
     pub uncommitted: UncommittedChanges,
     /// Latency of the admin requests that create topics and groups.
     pub creation_latency: CreationLatency,
-    /// Topic deletions whose tombstones may not have been dispatched yet.
+    /// Topic deletions whose tombstones (the commit log records that mark them) may not have been dispatched yet.
     pub tombstones: PendingTombstones,
 }
 
-/// An effect requested by the writers of the metadata and configuration files.
+/// An operation that the code for writing the metadata and configuration files asks the broker to perform.
 #[derive(Debug)]
 pub enum MetadataEffect {
     /// Respond to a request.

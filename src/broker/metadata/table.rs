@@ -1,5 +1,7 @@
-//! Shared behaviour of the topic and group tables: a version, a file, and changes that a DLedger group commits
-//! (`broker/ha/dledger/handler/metadata.rs`).
+//! Shared behaviour of the topic and group tables: a version, a file, and support for DLedger mode.
+//!
+//! In DLedger mode, each change is also a commit log record (`broker/ha/dledger/handler/metadata.rs`). The leader
+//! applies a change at once, and keeps it in an undo log until its record is committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -150,7 +152,7 @@ pub trait Table {
         self.mark_changed(now);
     }
 
-    /// Reverts the newest change, because this broker will not see it committed.
+    /// Reverts the newest uncommitted change, for example because its append failed or this broker stepped down.
     fn undo(&mut self, now: Millis) {
         if let Some(step) = self.version_state_mut().undo_log.undo() {
             self.set(&step.name, step.before);

@@ -1,4 +1,7 @@
 //! Tests of how deleting a topic or reducing its queues affects its timers, delayed messages and open transactions.
+//!
+//! Each message body is one letter, and `bodies` concatenates the bodies in a topic. `prepare` sends a half message,
+//! `end` ends its transaction, and `wait` advances the time by seconds. Response code 604 is ILLEGAL_OPERATION.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
@@ -25,7 +28,7 @@ fn recreate(bench: &mut Bench) {
     bench.create_topic("t");
 }
 
-/// Sends a delayed message (5 s), a timer (6 s) and a half message with the three characters of `names`.
+/// Sends a delayed message (5 s), a timer (6 s) and a half message. Their bodies are the three characters of `names`.
 fn send_pending_messages(bench: &mut Bench, names: &str) -> HalfReceipt {
     send(bench, "t", &names[..1], &[("DELAY", "2")]);
     send(bench, "t", &names[1..2], &[(key::TIMER_DELAY_SEC, "6")]);
@@ -141,7 +144,8 @@ fn a_retry_that_was_copied_forward_as_a_timer_can_still_be_discarded() {
         // Level 6 waits for two minutes.
         let retry = [("offset", "0"), ("group", "g"), ("delayLevel", "6"), ("maxReconsumeTimes", "16")];
         assert_eq!(bench.ask(request::CONSUMER_SEND_MSG_BACK, &retry, "").code, 0);
-        // Unless cleaning is forced, a delay level alone does not make retention wait for copies.
+        // Unless cleaning is forced, retention does not wait for messages with a delay level to be re-appended. This
+        // timer makes it wait.
         send(&mut bench, "t", "b", &[(key::TIMER_DELAY_SEC, "95")]);
         expire_first_file(&mut bench);
         if discards {

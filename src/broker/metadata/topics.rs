@@ -67,7 +67,8 @@ impl Topics {
         for topic in system_topics(config) {
             let name: Arc<str> = topic.topic_name.as_str().into();
             topics.system.push(Arc::clone(&name));
-            // The queues of TBW102 follow the configuration; everything else stays as it was stored.
+            // TBW102, the template for automatically created topics, follows the configuration. Every other topic stays
+            // as it was stored.
             let follows_config = &*name == topic_name::AUTO_CREATE;
             if follows_config || !topics.table.contains_key(&name) {
                 topics.put_interned(name, topic, now);
@@ -94,8 +95,8 @@ impl Topics {
         // An older release may have left a retry topic with an overlong name. Omit it, or older NameServers reject the
         // whole registration.
         let routable = self.table.iter().filter(|(name, _)| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);
-        // DLedger members report 0. NameServers treat the state version as a term, and drop a broker whose id registers
-        // from another address with a smaller one.
+        // DLedger members report the state version 0. NameServers treat it as a term: if a broker id registers from
+        // another address with a smaller state version, they drop that registration.
         let state_version =
             if self.versioning.undo_log.is_enabled() { 0 } else { self.versioning.version.state_version };
         TopicConfigTable {
@@ -189,8 +190,9 @@ impl Topics {
         Some(self.put(now, topic))
     }
 
-    /// Returns a retry or dead letter topic, creating it if it is missing (`createTopicInSendMessageBackMethod`).
-    /// Returns `None` if the table is full or the name is too long for a record and a route.
+    /// Returns a topic, typically a retry or dead letter topic, creating it if it is missing
+    /// (`createTopicInSendMessageBackMethod`). Returns `None` if the table is full or the name is too long to be stored
+    /// and registered.
     pub fn get_or_create(
         &mut self,
         now: Millis,
@@ -246,8 +248,9 @@ impl Topics {
         removed
     }
 
-    /// Adopts the master's table and returns the topics that were removed. An empty table is ignored, because no broker
-    /// has one. A table older than this one deletes nothing, because its master has lost changes.
+    /// Adopts the master's table and returns the topics that were removed. An empty table is ignored, because every
+    /// broker has at least the system topics. A table older than this one deletes nothing, because its master has lost
+    /// changes.
     pub fn adopt_from_master(&mut self, master: TopicConfigTable) -> Vec<Arc<str>> {
         let TopicConfigTable { data_version, topic_config_table } = master;
         if topic_config_table.is_empty() {
@@ -297,7 +300,8 @@ impl Topics {
         self.follows_master = true;
     }
 
-    /// Advances the version so that the NameServers learn of a change in the broker's permissions.
+    /// Advances the version without changing a topic, so that the table is registered and synced again. Used, for
+    /// example, when the broker's permissions change.
     pub fn bump_version(&mut self, now: Millis) {
         self.mark_changed(now);
     }

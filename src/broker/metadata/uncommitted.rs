@@ -48,7 +48,7 @@ pub struct UncommittedChanges {
     pub(in crate::broker) deleted_inherited_topics: BTreeSet<Arc<str>>,
     pub(in crate::broker) unsaved_topics: UnsavedChanges,
     pub(in crate::broker) unsaved_groups: UnsavedChanges,
-    /// Tables that were copied from a leader since this broker started.
+    /// The tables that this member has adopted from a leader since it started.
     pub(in crate::broker) copied: BTreeSet<ConfigFile>,
 }
 

@@ -1,10 +1,9 @@
 //! Undo log of the table changes that the DLedger group has not committed yet. It is used to revert them and to
 //! reconstruct the committed table.
 //!
-//! ```text
-//! leader's table = committed table + the changes in the undo log, oldest first
-//! change: recorded -> taken (being appended to the commit log) -> committed and dispatched | undone
-//! ```
+//! The leader's table equals the committed table plus the changes in the undo log, oldest first. A change is first
+//! recorded here as "unwritten", and then taken to be appended to the commit log. It leaves the undo log when it is
+//! committed and dispatched, or when it is undone.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Collection of a broker's metrics. The collector requests them from the broker's actor in chunks and caches the
 //! latest snapshot, so a stalled broker does not block a scrape.
+//!
+//! A turn is one batch of work of the actor. A pair is a topic and a consumer group. A series is one exported
+//! Prometheus time series, and only a limited number of pairs get their own. Data is "cold" if it is not in memory and
+//! must be read from disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +25,8 @@ use crate::broker::runtime::readers::Readers;
 /// How long a caller waits for a new snapshot. Prometheus may allow only one second for all brokers together.
 const COLLECT_TIMEOUT: Duration = Duration::from_millis(750);
 
-/// The first snapshot may take this many timeouts, because there is no cached one to fall back on. A broker with
-/// thousands of topics on a busy machine needs that long.
+/// A caller waits up to this many times `COLLECT_TIMEOUT` for the first snapshot, because there is no cached one to
+/// fall back on. A broker with thousands of topics on a busy machine needs that long.
 const FIRST_COLLECT_ATTEMPTS: usize = 8;
 
 /// A broker that has started no turn for this long is blocked on its disk. Even an idle one has a turn every second.

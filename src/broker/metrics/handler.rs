@@ -1,4 +1,7 @@
-//! Builds a broker's metrics snapshot from the state of all features, in chunks so that requests are served in between.
+//! Builds a broker's metrics snapshot from its state, in chunks so that requests are served in between.
+//!
+//! A pair is a topic and a consumer group. A series is one exported Prometheus time series. Only a limited number of
+//! topics and pairs get their own series (a "slot"), and the rest are summed under the label `(others)`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,8 +36,8 @@ use crate::protocol::pop::Source;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::{lite, topic_name};
 
-/// Maximum number of topics, groups or topic-group pairs per chunk. Building a chunk then costs the actor less than a
-/// turn with a few sends.
+/// Maximum number of topics, groups or topic-group pairs per chunk. Building a chunk then takes the actor less time
+/// than handling a batch of a few sends.
 const CHUNK_SIZE_MAX: usize = 128;
 
 /// The topic attribute that declares the topic's message type.
@@ -208,7 +211,7 @@ impl Core {
             pair: pair.clone(),
             is_system: is_system(&self.metadata, &pair.topic, &pair.group),
             is_lite,
-            // Lite consumers read none of the parent's own queues.
+            // Lite consumers read only lite topics, which have one queue each, and none of the parent topic's queues.
             queues: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
             committed: committed.cloned().unwrap_or_default(),
             delivered: delivered.cloned().unwrap_or_default(),
@@ -261,8 +264,8 @@ fn collect_incoming(catalogue: &Catalogue, stats: &Stats, topic: &Arc<str>, coun
     }
 }
 
-/// Returns the combined counts of topics without their own series. They are exported from half the series limit on, so
-/// that they exist before the first such topic.
+/// Returns the combined counts of topics without their own series. They are exported as soon as the number of topics
+/// reaches half the series limit, so that the combined series exist before they are first needed.
 fn incoming_of_other_topics(catalogue: &Catalogue, stats: &Stats) -> Vec<TopicCounts> {
     let others = stats.other_topics();
     if catalogue.topics.len() < TOPIC_SERIES_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
@@ -294,8 +297,8 @@ fn collect_outgoing(
     last.cloned()
 }
 
-/// Returns the combined counts of pairs without their own series. They are exported from half the series limit on, so
-/// that they exist before the first such pair.
+/// Returns the combined counts of pairs without their own series. They are exported as soon as the number of pairs
+/// reaches half the series limit, so that the combined series exist before they are first needed.
 fn outgoing_of_other_pairs(consumption: &Consumption, stats: &Stats) -> Option<GroupCounts> {
     let totals = stats.other_pairs();
     let is_unneeded = consumption.offsets.pair_count() < PAIR_SERIES_MAX / 2 && totals == GroupTotals::default();

@@ -1,5 +1,8 @@
-//! Consumer lag (Java: `ConsumerLagCalculator`). It is computed outside the actor, from the offsets that the actor
-//! reports and the queue ranges in the store's view.
+//! Consumer lag (Java: `ConsumerLagCalculator`). It is computed outside the broker's actor, from the offsets that the
+//! actor reports and the queue ranges in the store's read-only view.
+//!
+//! A pair is a topic and a consumer group. Only a limited number of pairs get a "slot", that is, their own Prometheus
+//! series. The lag of the other pairs is summed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -76,8 +79,8 @@ pub(crate) enum DefaultOffset {
 }
 
 impl GroupProgress {
-    /// Computes the group's lag. A cache-only read may be unable to get a message's age; the returned flag reports
-    /// that.
+    /// Computes the group's lag. The returned flag is true if a message's age is missing because a cache-only read
+    /// would have needed the disk.
     pub(crate) fn lag(&self, view: &View, now: Millis, read_mode: ReadMode) -> (GroupLag, bool) {
         let TopicGroup { topic, group } = &self.pair;
         let mut lag = GroupLag {

@@ -1,7 +1,9 @@
-//! Snapshot of a broker's metrics, for /metrics, /brokers and /readyz. It is plain data; the exporter names the series.
+//! Snapshot of a broker's metrics, for /metrics, /brokers and /readyz. It is plain data; the exporter names the
+//! Prometheus series.
 //!
 //! Counters start at 0 when the broker starts. Every list has one entry per label set that Java 5.5.0 exports, so each
-//! entry maps to one series.
+//! entry maps to one series. A comment that is only a name in backticks gives the metric or label that the item is
+//! exported as.
 //!
 //! The broker's actor builds the snapshot in chunks (`handler.rs`) and serves clients between chunks.
 
@@ -114,7 +116,7 @@ pub struct TopicCounts {
     pub is_system: bool,
     /// Messages stored.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size of those messages in bytes.
     pub bytes: u64,
     /// Mean size of the messages of each put.
     pub sizes: SizeHistogram,
@@ -143,7 +145,7 @@ pub struct ProducerConnections {
     pub language: u8,
     /// Version ordinal.
     pub version: i32,
-    /// Connections.
+    /// Number of connections.
     pub connections: usize,
 }
 
@@ -162,7 +164,7 @@ pub struct ConsumerConnections {
     pub language: u8,
     /// Version ordinal.
     pub version: i32,
-    /// Connections.
+    /// Number of connections.
     pub connections: usize,
 }
 

@@ -1,5 +1,5 @@
-//! Histograms of request stage durations and batch sizes. The actor and the I/O pool update them atomically, so a
-//! scrape reads them without involving the actor.
+//! Histograms of request stage durations and batch sizes. The broker's actor and the I/O pool update them atomically,
+//! so a scrape reads them without involving the actor. A "turn" is the actor's processing of one batch of requests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl Histogram {
         self.record(&BATCH_BOUNDS, size as u64, size as u64);
     }
 
-    /// Counts by bucket, the one above all bounds last.
+    /// Returns the count of each bucket. The last bucket holds the values above all bounds.
     #[must_use]
     pub fn counts(&self) -> [u64; 10] {
         std::array::from_fn(|bucket| self.counts[bucket].load(Ordering::Relaxed))

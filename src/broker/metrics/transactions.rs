@@ -6,7 +6,8 @@ use std::sync::Arc;
 /// Maximum number of topics with their own counters, first come, first served. All other topics share one set.
 const TOPICS_MAX: usize = 1_000;
 
-/// Upper bounds of the buckets of the time until a commit: Java's, from 5 s to a day.
+/// Upper bounds in milliseconds of the histogram buckets for the time until a transaction is committed. As in Java,
+/// they range from 5 s to a day.
 pub const FINISH_MILLIS_BOUNDS: [u64; 6] = [5_000, 60_000, 600_000, 3_600_000, 43_200_000, 86_400_000];
 
 /// Transactions of one topic.
@@ -18,7 +19,7 @@ pub struct TransactionCounts {
     pub commits: [u64; FINISH_MILLIS_BOUNDS.len() + 1],
     /// Total duration of the committed transactions.
     pub finish_millis: u64,
-    /// Rolled back.
+    /// Transactions that were rolled back.
     pub rollbacks: u64,
     /// Transactions discarded after too many check-backs.
     pub discarded: u64,
@@ -46,7 +47,8 @@ impl TransactionMetrics {
         }
     }
 
-    /// Restarts the counters of a deleted topic. Its half messages stay counted until they leave the table.
+    /// Resets the counters of a deleted topic. Its half messages still count as open until the broker stops tracking
+    /// them.
     pub(crate) fn reset(&mut self, topic: &str) {
         if let Some(counts) = self.topics.get_mut(topic) {
             *counts = TransactionCounts { open: counts.open, ..TransactionCounts::default() };

@@ -23,13 +23,14 @@ struct OffsetsFile {
     /// Light message queue offsets, keyed by `topic@group` without a queue id because such a topic has one queue.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     lmq_offset_table: BTreeMap<String, i64>,
-    /// An mqcontainer extension, written in a DLedger group. Java and older releases ignore it and drop it when they
-    /// rewrite the file.
+    /// The commit log offset up to which the table reflects a DLedger group's offset records. This is an mqcontainer
+    /// extension: Java and older releases ignore it and drop it when they rewrite the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     log_position: Option<i64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pull_offset_table: BTreeMap<String, BTreeMap<String, i64>>,
-    /// An mqcontainer extension, written outside DLedger groups: the time of each pair's last rewind or deletion.
+    /// An mqcontainer extension, written outside DLedger groups: for each `topic@group`, the time at which its offsets
+    /// were last rewound (moved back) or deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rewinds: Option<BTreeMap<String, i64>>,
 }

@@ -1,5 +1,8 @@
 //! Merging of consumer offsets between the brokers of a group. A slave adopts its master's offsets, and a restarted
 //! master merges those of its slaves.
+//!
+//! A pair is a topic and a consumer group. A rewind moves a consumer offset back. In a DLedger group, offset changes
+//! are also commit log records, and a table's log position is the commit log offset up to which it reflects them.
 
 use super::{ConsumerOffsets, OffsetTable, PAIRS_MAX};
 use crate::broker::offsets::resets::Rewinds;
@@ -85,7 +88,8 @@ impl ConsumerOffsets {
         self.changes.count() != before
     }
 
-    /// Returns the number of lite topic deletion records that have been applied to this table.
+    /// Returns how many of the journal's lite topic deletion records have been applied to this table. The count is
+    /// stored in the table itself, as a consumer offset in the lite journal topic.
     #[must_use]
     pub fn lite_deletions(&self) -> QueueOffset {
         self.get(LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS).unwrap_or_default()
@@ -105,7 +109,7 @@ impl ConsumerOffsets {
     /// Java compares the data versions and adopts the whole table or nothing. Because the version also advances every
     /// 500 commits, Java loses either the last commits of a busy master or all commits made on the slave.
     pub fn merge_from_slave(&mut self, now: Millis, slave: ConsumerOffsets, is_known: impl Fn(&str) -> bool) -> usize {
-        // If the slave has missed deletions, its lite topic offsets may belong to lite topics that have since expired.
+        // If the slave has missed lite topic deletions, its offsets may belong to lite topics that no longer exist.
         let lacks_deletions = slave.lite_deletions() < self.lite_deletions();
         let is_current =
             |topic: &str| is_known(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());

@@ -1,13 +1,11 @@
 //! Consumer offsets (Java: `ConsumerOffsetManager`, `ConsumerManageProcessor`, `consumerOffset.json`).
 //!
-//! ```text
-//! commits, resets --> the table <--file.rs--> consumerOffset.json
-//!                      ^    ^------merge.rs-- the table of a master, or of a slave that was acting master
-//!                      '--> the commit log of a DLedger group
-//! ```
+//! Commits and resets change the table, `file.rs` loads and saves it, and `merge.rs` merges it with the table of a
+//! master or of a slave that was acting master. A DLedger leader also writes its changes to the commit log; until then
+//! they are "unlogged".
 //!
 //! The table is keyed by topic and consumer group, called a pair. Every feature may use this state. `reset_plan.rs`
-//! classifies a reset as a skip or a rewind; the request that resets offsets is in
+//! classifies a reset as a skip (forwards) or a rewind (backwards); the request that resets offsets is in
 //! `clients/handler/broker_to_client.rs`.
 //!
 //! Invariant: merging an older copy of the table never undoes the rewind or deletion of an offset (`resets.rs`).
@@ -136,7 +134,7 @@ impl ConsumerOffsets {
         self.to_json()
     }
 
-    /// The version of the table (Java compares it between master and slave).
+    /// Returns the data version of the table, which Java compares between master and slave.
     #[must_use]
     pub fn version(&self) -> &DataVersion {
         &self.version
@@ -181,7 +179,7 @@ impl ConsumerOffsets {
         reset.or_else(|| self.committed.get(&key).and_then(|queues| queues.get(&queue))).copied()
     }
 
-    /// The committed offset.
+    /// Returns the committed offset, ignoring any pending reset.
     #[must_use]
     pub fn committed(&self, pair: &TopicGroup, queue: QueueId) -> Option<QueueOffset> {
         self.committed.get(pair)?.get(&queue).copied()
@@ -337,7 +335,7 @@ impl ConsumerOffsets {
         self.log_position.is_some_and(|position| start < position)
     }
 
-    /// See [`ConsumerOffsets::log_position`].
+    /// Sets the value that [`ConsumerOffsets::log_position`] returns.
     pub fn set_log_position(&mut self, position: Option<PhysicalOffset>) {
         self.log_position = position;
     }
@@ -365,8 +363,8 @@ impl ConsumerOffsets {
             taken += key.topic.len() + key.group.len() + ENTRY_OVERHEAD_BYTES;
             table.entry(key).or_default().insert(queue, offset.unwrap_or(DELETED_OFFSET));
         }
-        // Include the lite topic deletion count, because a member may apply this record to a table that already
-        // reflects later deletions; see `apply`.
+        // The table counts the lite topic deletions that it reflects. Include that count, because a member may apply
+        // this record to a table that already reflects later deletions; see `apply`.
         if table.keys().any(|key| lite::split(&key.topic).is_some()) {
             let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
             let count = self.committed(&key, LITE_DELETIONS).unwrap_or(DELETED_OFFSET);
@@ -382,11 +380,11 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Merges a record of the log into the table.
+    /// Merges an offset record from a DLedger group's commit log into the table.
     ///
-    /// The result reflects only the deletions of lite topics that both reflect, so a record can lower
-    /// [`ConsumerOffsets::lite_deletions`] but never raise it: this table may hold offsets that the record's writer
-    /// never had, and therefore never logged as deleted.
+    /// The count of applied lite topic deletions ([`ConsumerOffsets::lite_deletions`]) becomes the lower of the table's
+    /// and the record's, so that later deletions are applied again. A record never raises the count: this table may
+    /// hold offsets that the record's writer never had, and therefore never logged as deleted.
     pub fn apply(&mut self, table: OffsetTable) {
         for (key, mut queues) in table {
             if *key.topic == *LITE_JOURNAL && *key.group == *LITE_JOURNAL_GROUP {

@@ -1,8 +1,9 @@
-//! Classification of an offset reset as a skip or a rewind, per queue. The module performs no I/O.
+//! Classification of an offset reset, per queue, as a skip (forwards) or a rewind (backwards). The module performs no
+//! I/O.
 //!
 //! A skip discards the queue's in-flight messages and retries. A rewind keeps every unacknowledged message. A queue
-//! whose offset does not change is classified like the rest of the request: a rewind leaves an idle queue at its end,
-//! and must not discard that queue's retries.
+//! whose offset does not change is classified like the other queues of the request. For example, a rewind to a past
+//! time leaves an idle queue at its end, but must not discard that queue's retries.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use std::sync::Arc;
 use crate::broker::engine::request::RequestId;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
-/// A time that is at most this old means "now". It allows for the connection setup of a tool and for a small clock
-/// skew.
+/// A target time at most this far in the past counts as "now". This allows for the connection setup of a tool and for a
+/// small clock skew.
 const NOW_WITHIN_MILLIS: i64 = 5_000;
 
 /// The target of an offset reset, as requested by the operator.
@@ -38,7 +39,7 @@ pub struct QueueReset {
     pub end: QueueOffset,
 }
 
-/// The queues in which the reset is a skip, as ranges of ids. `moves` is sorted by queue.
+/// Returns the queues in which the reset is a skip, as ranges of queue ids. `moves` must be sorted by queue.
 #[must_use]
 pub fn skipped_queues(target: ResetTarget, moves: &[QueueReset], now: Millis) -> Vec<Range<i32>> {
     let is_past = matches!(target, ResetTarget::Time(time) if time.plus(NOW_WITHIN_MILLIS) < now);

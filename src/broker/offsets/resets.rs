@@ -1,4 +1,5 @@
-//! Times at which the consumer offsets of topic-group pairs were last rewound or deleted. The module performs no I/O.
+//! Times at which the consumer offsets of topic-group pairs were last rewound (moved back) or deleted. The module
+//! performs no I/O.
 //!
 //! When two offset tables are merged, the higher offset normally counts as newer. Without these records, a table that
 //! missed a rewind or deletion would restore the old offset.

@@ -1,4 +1,8 @@
 //! Tests of consumer offset persistence and of merging offsets between the brokers of a group.
+//!
+//! `table` builds the offsets of queue 0 of topic `t` from (group, offset) pairs. Groups are named after what happens
+//! to them: `reset` is reset by an operator, `back` commits a lower offset, `gone` is deleted, `again` is deleted and
+//! recreated, and `on` keeps consuming. `%LMQ%$t$a` is lite topic `a` of topic `t`.
 
 use super::*;
 

@@ -117,8 +117,8 @@ impl PopService {
             Some((_, checkpoint, _)) if is_exact && checkpoint.key.visible_at() != handle_key.visible_at() => {
                 return Err(lease_ended());
             }
-            // Only an ordered pop keeps its attempt id. A Proxy extends messages that its consumer may never have
-            // received, and the ordered queue would stall if a repeated pop could not get them again.
+            // Only an ordered pop keeps its attempt id. A Proxy also extends the invisible time of messages that its
+            // consumer never received, and the ordered queue would stall if a repeated pop could not get them again.
             Some((_, checkpoint, lease)) => {
                 (checkpoint.key.clone(), lease, checkpoint.attempt_id.clone().filter(|_| checkpoint.key.is_ordered))
             }

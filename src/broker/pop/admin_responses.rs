@@ -1,9 +1,10 @@
-//! Responses to deletions and offset resets, held until the effects on consumers are durable in the commit log.
+//! Responses to deletions and offset resets, held until their effects on POP consumers are durable in the commit log. A
+//! response is sent after these steps:
 //!
-//! ```text
-//! the changed table is durable (responses/) -> discards and offsets are in their files, or in a DLedger group's log
-//!   -> the acks that end the leases are appended -> the log is flushed and replicated -> response
-//! ```
+//! 1. The changed metadata table is durable (`responses/`).
+//! 2. The consumer offsets and the records of discarded retries are in their files, or in the log of a DLedger group.
+//! 3. The acks that end the affected in-flight messages are appended to the commit log.
+//! 4. The commit log is flushed and replicated.
 //!
 //! Otherwise a crash or a failover right after the response would bring back old checkpoints or offsets and undo the
 //! operation.

@@ -1,5 +1,9 @@
 //! Cursor management: a group's initial offset, and the effects of offset resets, deletions and recovery on its
 //! cursors.
+//!
+//! A *cursor* holds a group's next offset to pop in one queue, and its *leases*, one per in-flight message. A *commit
+//! round* turns cursors into committed consumer offsets once their checkpoints are durable
+//! (`inflight/offset_commit.rs`).
 
 use std::sync::Arc;
 

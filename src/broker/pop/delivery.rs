@@ -1,5 +1,5 @@
-//! Delivery of popped messages. The messages of a read become leases and responses, unless the group's cursor moved
-//! during the read.
+//! Delivery of popped messages: turns the result of a store read into responses and *leases* (one record per in-flight
+//! message). The result is discarded if the group's *cursor*, its next offset to pop in a queue, moved during the read.
 
 use std::borrow::Cow;
 
@@ -119,8 +119,8 @@ impl PopService {
         for QueueBatch { queue, messages, scanned, .. } in &mut batch.queue_batches {
             self.leases.cursor_mut(queue).next = scanned.end;
             for PoppedMessage { lease, previous_checkpoint: previous, .. } in messages.iter_mut() {
-                // Look the lease up again: the message may have been copied to the topic of kept messages during the
-                // read.
+                // Look the lease up again: during the read, the message may have been copied to `POP_KEPT` to protect
+                // it from retention.
                 let previous = previous.and_then(|_| self.leases.find(queue, lease.offset));
                 *lease = previous.map_or(*lease, |(.., lease)| lease);
                 if !batch.is_resent {
@@ -220,9 +220,9 @@ fn found_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis,
     response
 }
 
-/// Encodes a message with the topic and id of `queue`. A retried message that is `renamed` to the popped topic carries
-/// its receipt handle, because the consumer can no longer derive it. Returns `None` if the handle does not fit into the
-/// properties.
+/// Encodes a message with the topic and id of `queue`, adding `redeliveries` to its reconsume count. For a retried
+/// message, `renamed` holds the original topic to show instead, and the receipt handle to embed, because the consumer
+/// can then no longer derive it. Returns `None` if the handle does not fit into the properties.
 fn encode_rewritten(
     message: &PoppedMessage,
     queue: &GroupQueue,

@@ -134,7 +134,8 @@ impl PopService {
             checkpoint.key.revive_queue = NATIVE_REVIVE_QUEUE;
             self.add_checkpoint(Checkpoint { acks_due_by: None, ..checkpoint });
         }
-        // Commit no offset before the next round, because a later checkpoint of the handover may hold earlier messages.
+        // Commit no offset before the next commit round (`inflight/offset_commit.rs`), because a later checkpoint of
+        // the handover may hold earlier messages.
         self.commits.on_message_copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
         self.on_cursor_moved(&queue, cx);
     }

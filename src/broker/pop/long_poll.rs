@@ -39,7 +39,8 @@ pub(super) struct Poll {
     pub filter: Option<Arc<Filter>>,
     /// The time at which the poll gets an empty response.
     pub deadline: Moment,
-    /// How many milliseconds after its poll time the request arrived, if that is more than network delay explains.
+    /// How many milliseconds the request's `pollTime` had already been over when it arrived, if that is more than
+    /// network delay explains.
     pub late_millis: Option<i64>,
     /// Whether the poll asked to be held but is not, because too many polls are waiting.
     pub is_over_limit: bool,
@@ -62,12 +63,12 @@ impl Poll {
 #[derive(Debug)]
 pub(super) struct WaitingPoll {
     pub poll: Arc<Poll>,
-    /// Whether the poll may be the repetition of a pop whose response was lost.
+    /// Whether the poll may repeat an earlier pop whose response was lost.
     pub may_be_resent: bool,
     /// Whether the poll was ever skipped because its connection had no buffer space.
     pub was_congested: bool,
-    /// How far a notification or peek has scanned each queue. These polls move no cursor, so they track the messages
-    /// that their filter rejected here.
+    /// How far a notification or peek has scanned each queue. These polls do not advance the group's position, so this
+    /// is how they avoid rescanning messages that their filter rejected.
     pub scanned_to: BTreeMap<GroupQueue, QueueOffset>,
 }
 
@@ -75,7 +76,7 @@ pub(super) struct WaitingPoll {
 pub(super) enum ReadState {
     Idle,
     InProgress,
-    /// The group's cursor was reset during the read, so the result is discarded.
+    /// The group's position in a queue was reset during the read, so the result is discarded.
     Invalidated,
 }
 
@@ -94,12 +95,12 @@ pub(super) struct Subscription {
 #[derive(Debug, Default)]
 pub(super) struct Polls {
     subscriptions: BTreeMap<TopicGroup, Subscription>,
-    /// For each topic or retry topic, the subscriptions that read it.
+    /// For each topic or retry topic, the keys of the poll queues that read it.
     readers: BTreeMap<Arc<str>, Vec<TopicGroup>>,
     deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
     /// The number of polls of each connection.
     by_connection: BTreeMap<ConnectionId, usize>,
-    /// The subscriptions to check for messages, in the order in which they were woken.
+    /// The poll queues to check for messages, in the order in which they were woken.
     woken: VecDeque<TopicGroup>,
     woken_set: BTreeSet<TopicGroup>,
     pub reads_in_progress: usize,
@@ -178,7 +179,7 @@ impl Polls {
         topic_groups.iter().flat_map(|topic_group| self.take(topic_group, predicate)).collect()
     }
 
-    /// Removes the subscriptions and connections that have no polls.
+    /// Removes the poll queues and connections that have no polls.
     pub fn remove_idle(&mut self) {
         self.subscriptions
             .retain(|_, subscription| !subscription.waiting.is_empty() || subscription.read_state != ReadState::Idle);
@@ -214,7 +215,7 @@ impl Polls {
         }
     }
 
-    /// Wakes the polls that read `stored`, whose topic may be a retry topic.
+    /// Wakes the polls that read `stored_under`: a group and the physical topic, which may be a retry topic.
     pub fn wake_reader_of(&mut self, stored: &TopicGroup) {
         self.wake(stored);
         if topic_name::is_retry(&stored.topic) {
@@ -222,7 +223,8 @@ impl Polls {
         }
     }
 
-    /// Discards the result of any read of `stored` that is in progress, and wakes its polls.
+    /// Discards the result of any read in progress for `stored_under` (a group and a physical topic), and wakes its
+    /// polls.
     pub fn invalidate_read(&mut self, stored: &TopicGroup) {
         if let Some(subscription) = self
             .get_mut(&subscribed_topic_group(stored))
@@ -256,7 +258,8 @@ impl Polls {
     }
 }
 
-/// Returns the topic and group of the pops that read `stored`. A retry topic maps to its original topic.
+/// Maps a group and a physical topic to the group and the topic that its pops name. A retry topic maps to its original
+/// topic.
 pub(super) fn subscribed_topic_group(stored: &TopicGroup) -> TopicGroup {
     match topic_name::is_retry(&stored.topic) {
         true => TopicGroup { topic: Source::popped_topic(&stored.topic, &stored.group).into(), ..stored.clone() },

@@ -1,22 +1,22 @@
 //! POP consumption: the broker tracks each message that it delivers to a group, and redelivers it unless it is
 //! acknowledged in time (Java: `PopMessageProcessor`, `AckMessageProcessor`, `PopReviveService`).
 //!
-//! ```text
-//! pop --> long_poll.rs --> read_plan.rs --> reader.rs --> delivery.rs --> inflight/ --> revive_log_writer.rs
-//! ack, change of invisible time --> ack.rs --------------------------------^ |  ^             | revive topic, response
-//!                               retry topic <-- revive.rs <-- timed out -----'  '-- revive_log_reader.rs (at start)
-//! ```
+//! 1. A pop waits in `long_poll.rs`. `read_plan.rs` chooses its queues, and `reader.rs` reads them.
+//! 2. `delivery.rs` records each delivered message as a *lease* in `inflight/`. `ack.rs` ends or extends leases.
+//! 3. `revive_log_writer.rs` writes these changes to the revive topic, and the responses follow.
+//! 4. `revive.rs` copies a message whose invisible time has ended to the retry topic.
+//! 5. At startup, `revive_log_reader.rs` rebuilds the leases from the revive topic.
 //!
-//! The state borrows topics, offsets and the log as a `Context`. Requests only change memory. Their consequences are
-//! applied once per turn with one write, in the order given by `service.rs`.
+//! Requests only change memory. Their consequences are applied with one write per *turn* (one batch of events in the
+//! broker's actor), in the order given by `service.rs`. A *scan* is a store read that runs outside the turn.
 //!
 //! `ordered_ack.rs` applies the acks of ordered pops in queue order. `timer_records.rs` matches the checkpoints and
 //! acks that arrive through timers.
 //!
 //! Invariants:
-//! - All state belongs to one run of the POP service, which starts by reading the log. A restart, a new leader and a
-//!   failed write are therefore the same case.
-//! - A response waits for its records to be durable, as a producer's does.
+//! - All state belongs to one *run* of the POP service, which starts by reading the revive topic. A restart, a failover
+//!   and a failed write all start a new run.
+//! - A response waits for its records to be durable, as the response to a send does.
 //! - One read at a time serves all polls of a group and topic.
 //! - An acting master writes nothing, and commits no offset past a delivered message that is not acknowledged. Its
 //!   master writes the missing records when it returns (`handover.rs`).
@@ -212,8 +212,8 @@ pub struct PopAppendTag {
 
 #[derive(Debug)]
 enum AppendPurpose {
-    /// A journal record, for a queue of the revive topic or for a timer. The last record of a turn carries the turn's
-    /// responses.
+    /// A checkpoint, ack or reset record, for a queue of the revive topic or for a timer. The last record of a turn
+    /// carries the turn's responses.
     Record { queue: Option<QueueId>, responses: Vec<(RequestId, Command)> },
     /// The copy of a message in its retry topic, written between its revive marker and the ack of its lease.
     RetryCopy { id: CheckpointId, lease: Lease, topic: Arc<str> },
@@ -230,7 +230,7 @@ impl PopAppendTag {
     }
 }
 
-/// What the POP state asks the broker to do.
+/// An action that the POP state asks the broker to perform.
 #[derive(Debug)]
 pub enum PopEffect {
     /// Respond to a request.
@@ -246,7 +246,7 @@ pub enum PopEffect {
     Append {
         /// The records.
         messages: Append,
-        /// What they are for.
+        /// The purpose of the records, which is returned with the result of the append.
         tag: PopAppendTag,
     },
 }

@@ -1,4 +1,5 @@
-//! Acks of ordered pops, which take effect in queue order (Java: `QueueLevelConsumerManager`).
+//! Acks of ordered pops, which take effect in queue order (Java: `QueueLevelConsumerManager`). A *lease* is the record
+//! of one in-flight message.
 //!
 //! The *head* is the first ordered message in flight. An ack of a later message is deferred: the message stays in
 //! flight, but no longer blocks the queue. When the head is acknowledged, the deferred acks after it take effect. If

@@ -1,4 +1,7 @@
 //! Read planning: chooses the polls of a group to serve next, the queues that they read, and the order of those queues.
+//!
+//! A *cursor* holds a group's next offset to pop in one queue, and its *leases*, one per in-flight message. A
+//! connection is *congested* while it has no buffer space for more responses.
 
 use std::sync::Arc;
 
@@ -27,14 +30,15 @@ const POLLS_PER_READ_MAX: usize = 32;
 /// No read starts while responses of this total size are waiting for durability.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 
-/// A poll that was delayed by a congested connection gets no messages this long after its deadline, because its client
-/// has probably timed out.
+/// A poll that was delayed by a congested connection gets an empty response once it is this long past its deadline,
+/// because its client has probably timed out.
 const CONGESTED_OVERTIME_MILLIS: i64 = 2_000;
 
-/// A group gets no new messages of a queue while more than these are in flight.
+/// A group gets no new messages from a queue while more than this many are in flight.
 const IN_FLIGHT_MAX: usize = 100_000;
 
-/// Coprime with 100, so that the pop count times this step visits every percentage in a well-mixed order.
+/// Maps the pop count to a pseudo-random percentage: `count * PERCENT_STEP % 100`. It is coprime with 100, so every
+/// value occurs once in 100 pops.
 const PERCENT_STEP: usize = 61;
 
 /// Returns whether a group has exceeded its limit of in-flight messages in a queue.

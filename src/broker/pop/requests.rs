@@ -33,8 +33,8 @@ const HOLD_MILLIS_MAX: i64 = 120_000;
 /// `remoting::Limits::inflight_per_connection` open requests, which would also block its acks.
 const CONNECTION_POLLS_MAX: usize = 15_000;
 
-/// A pop that arrives more than this after its poll time gets no messages, because its client has probably timed out
-/// (Java: `isTimeoutTooMuch`).
+/// A pop whose `pollTime` ran out more than this long before it arrived gets no messages, because its client has
+/// probably timed out (Java: `isTimeoutTooMuch`).
 const LATE_TOLERANCE_MILLIS: i64 = 500;
 
 /// Minimum interval between warnings about late polls.

@@ -1,6 +1,9 @@
 //! Copying of in-flight messages. A message is copied to its group's retry topic when its invisible time ends (Java:
-//! `PopReviveService`). If retention is about to delete its file before then, it is copied to the topic of kept
-//! messages.
+//! `PopReviveService`). If retention is about to delete its file before then, it is copied to the *topic of kept
+//! messages*, the internal topic `POP_KEPT`.
+//!
+//! A *lease* is the record of one in-flight message, and a *turn* is one batch of events processed by the broker's
+//! actor.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -180,8 +183,9 @@ impl PopService {
         let Some(checkpoint) = self.leases.get(id).filter(|existing| existing.lease(lease.offset).is_some()) else {
             return;
         };
-        // A reset of only some queues cannot determine which in-flight retries came from them. Apply the discard filter
-        // here, because a copy would pass it as a new retry.
+        // An offset reset discards pending retries. If it covers only some queues, it cannot tell which in-flight
+        // retries came from them. They are therefore filtered out here, because their copies would look like new
+        // retries and escape the discard.
         let filter = retry::retry_filter_for(cx.catalogue, cx.offsets, &queue.topic_group);
         let stored = record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
         if filter.zip(stored).is_some_and(|(filter, stored)| !filter.accepts(&stored)) {

@@ -1,5 +1,5 @@
 //! Reader of the revive topic. It replays all records that are still needed when the POP service starts, and afterwards
-//! the records that timers deliver.
+//! the records that timers deliver. The records rebuild the table of *leases*, one per in-flight message.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -235,7 +235,8 @@ impl PopService {
     }
 
     /// Adds a replayed checkpoint to the table. If two checkpoints hold the same message, the later pop wins. Of two
-    /// records of the same checkpoint the later one wins, unless it is only the copy sent through a timer.
+    /// records of the same checkpoint the later one wins, unless it is the duplicate in Java's format that was sent
+    /// through a timer (`next` is `None`).
     fn restore(&mut self, mut checkpoint: Checkpoint, next: Option<QueueOffset>, cx: &Context<'_>) {
         let key = &checkpoint.key;
         if self.is_loaded {

@@ -1,5 +1,6 @@
-//! Writer of the revive topic. The journal collects a turn's changes to the lease table and appends them to the commit
-//! log. Responses that depend on those changes wait for the append.
+//! Writer of the revive topic. The `Journal` collects the changes to *leases* (one per in-flight message) during a
+//! *turn* (one batch of events in the broker's actor), and appends them to the commit log as checkpoint and ack
+//! records. Responses that depend on those changes wait for the append.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +29,7 @@ const ACK_MERGE_WINDOW: usize = 32;
 pub(super) const REPLAY_RECORDS_BASE: i64 = 8_192;
 const RECORDS_PER_CHECKPOINT: i64 = 4;
 
-/// Maximum number of checkpoints that one commit round rewrites.
+/// Maximum number of checkpoints that are rewritten each time offsets are committed (one commit round).
 const REWRITES_MAX: usize = 4_096;
 
 /// Leases of one checkpoint that have ended.
@@ -194,9 +195,10 @@ impl PopService {
         records
     }
 
-    /// Returns the journal's checkpoints, newest first, each with whether it is new and the offset at which its group
-    /// resumes if the commit log ends right after it. That offset precedes the messages of later checkpoints, which
-    /// would otherwise never be redelivered.
+    /// Returns the journal's checkpoints, newest first, as (checkpoint, is new, resume offset).
+    ///
+    /// The resume offset is where the group continues if the commit log ends right after that checkpoint. It must
+    /// precede the messages of later checkpoints, which would otherwise never be redelivered.
     fn unwritten_checkpoints(&self) -> Vec<(&Checkpoint, bool, QueueOffset)> {
         let existing =
             self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));

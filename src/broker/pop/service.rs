@@ -1,5 +1,9 @@
-//! The POP service: the state of one period in which a broker serves POP consumers, and the order of its work in a
-//! turn.
+//! The POP service: the state of one *run*, a period in which a broker serves POP consumers without interruption, and
+//! the order of its work in a *turn*, one batch of events in the broker's actor.
+//!
+//! A *lease* is the record of one in-flight message. The *journal* collects a turn's changes to leases for the revive
+//! topic. A *scan* is a store read outside the turn. A *commit round* commits consumer offsets once their checkpoints
+//! are durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,8 +134,8 @@ impl PopService {
         self.serve_polls(cx);
         self.begin_commit_round(progress, cx);
         self.write_journal(cx);
-        // This must follow the journal: a checkpoint written after the ack that its revive appends would become active
-        // again on replay.
+        // This must follow `write_journal`. A revive appends an ack, and a checkpoint written after that ack would put
+        // the message in flight again on replay.
         self.revive(cx);
     }
 

@@ -1,8 +1,11 @@
 //! Checkpoints and acks that go through timers. They come from a Java broker that used the store before, or are
 //! *twins*: copies that this broker writes for Java when an invisible time is long.
 //!
-//! An ack is due after its checkpoint, but the timer wheel lets later timers overtake a burst. An ack that finds no
-//! checkpoint (an *early ack*) is therefore kept until every earlier timer has been read.
+//! An ack is due after its checkpoint, but when many timers share a slot, the timer wheel may deliver later timers
+//! first. An ack that finds no checkpoint (an *early ack*) is therefore kept until every earlier timer has been read.
+//!
+//! A *lease* is the record of one in-flight message. A *run* of the POP service lasts until the next restart, failover
+//! or failed write.
 
 use std::collections::BTreeMap;
 
@@ -40,10 +43,10 @@ pub(super) struct TimerOrigin {
 pub(super) struct TimerRecords {
     /// Acks that arrived before their checkpoints, keyed by queue, pop time and offset.
     early_acks: BTreeMap<(GroupQueue, Millis, QueueOffset), TimerOrigin>,
-    /// An ack was dropped at the limit since `early_acks` was last empty.
+    /// Whether an ack was dropped at the limit since `early_acks` was last empty.
     has_overflowed: bool,
-    /// For each message, the pop time of its latest checkpoint that predates this run of the service and ended during
-    /// it.
+    /// For each message, the pop time of its latest checkpoint that was created before this run of the service and has
+    /// ended since the run began.
     finished: BTreeMap<(GroupQueue, QueueOffset), Millis>,
 }
 
@@ -122,8 +125,8 @@ impl PopService {
     }
 
     /// Sends an ack through a timer if the receipt handle may have been issued by a Java broker, whose checkpoint stays
-    /// in a timer until it is due. Returns whether it did so, which requires that the message is not known to be
-    /// finished.
+    /// in a timer until it is due. No ack is sent if the message is already known to be finished. Returns whether an
+    /// ack was sent.
     pub fn ack_timer_checkpoint(&mut self, handle_key: &CheckpointKey, offset: QueueOffset, cx: &Context<'_>) -> bool {
         let may_be_in_timer = handle_key.pop_time < self.started_at
             && (0..REVIVE_QUEUES_MAX).contains(&handle_key.revive_queue.0)

@@ -173,8 +173,9 @@ impl Leadership {
     /// Returns whether another broker of the group may have delivered messages that this one does not have in its
     /// queues yet. If so, a consumer that is ahead of this broker must not be rewound.
     ///
-    /// In a DLedger group, this holds for every member except a leader that has a valid lease, has committed an entry
-    /// of its own term, and has dispatched everything committed.
+    /// In a DLedger group, this holds for every member except a leader that has a valid leader lease (a period in which
+    /// no other leader can be elected), has committed an entry of its own term, and has dispatched everything
+    /// committed.
     pub(crate) fn may_lag(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.replica() {
             return self.is_fenced(turn) || !replica.has_dispatched_earlier_epochs(turn.view.dispatched());
@@ -414,8 +415,8 @@ mod tests {
     const CORRECTS_OFFSETS: Option<SlavePullPolicy> =
         Some(SlavePullPolicy { master_online: false, corrects_offsets: true });
 
-    /// Builds a pull from offset 5 that suggests broker 0 for hot reads and broker 2 for cold reads, as with
-    /// `slaveReadEnable`.
+    /// Builds a pull from offset 5 that suggests broker 0 for hot reads (recent messages) and broker 2 for cold reads
+    /// (old messages), as with `slaveReadEnable`.
     fn pull(slave: Option<SlavePullPolicy>, may_lag: bool) -> Pull {
         Pull {
             to: RequestId(1),
@@ -435,7 +436,9 @@ mod tests {
         }
     }
 
-    /// Returns the response code, suggested broker and next offset for a read whose next offset is `max`.
+    /// Returns (response code, suggested broker id, next offset) for a read whose next offset is `max`. `cold` says
+    /// whether it read old messages. The codes are 0 SUCCESS, 19 PULL_NOT_FOUND, 20 PULL_RETRY_IMMEDIATELY and 21
+    /// PULL_OFFSET_MOVED.
     fn outcome_fields(pull: &Pull, status: GetStatus, cold: bool, max: i64) -> (i32, i64, i64) {
         let (min, max) = (QueueOffset(0), QueueOffset(max));
         let read = ReadResult { status, next: max, min, max, messages: Vec::new(), bytes: 0, is_cold: cold };

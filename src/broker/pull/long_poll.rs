@@ -63,7 +63,8 @@ pub struct Pull {
 pub struct BrokerSuggestion {
     /// The broker suggested for recent messages: 0, or with `slaveReadEnable` the group's `brokerId`.
     pub hot_read_broker: i64,
-    /// The broker suggested for cold messages: 0, or with `slaveReadEnable` the group's `whichBrokerWhenConsumeSlowly`.
+    /// The broker suggested for cold messages (too old to be in memory): 0, or with `slaveReadEnable` the group's
+    /// `whichBrokerWhenConsumeSlowly`.
     pub cold_read_broker: i64,
     /// Present if this broker is a slave.
     pub slave: Option<SlavePullPolicy>,
@@ -130,7 +131,7 @@ impl PendingPulls {
         expired_ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// Releases the pulls of a closed connection, so that the caller can also drop their reply slots.
+    /// Releases the pulls of a closed connection, so that the caller can finish their requests.
     pub fn release_connection(&mut self, connection: ConnectionId) -> Vec<Pull> {
         let ids: Vec<RequestId> =
             self.held.values().filter(|pull| pull.connection == connection).map(|pull| pull.to).collect();

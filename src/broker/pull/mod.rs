@@ -3,7 +3,8 @@
 //! The handler validates a pull and passes it to a reader task, which responds if it finds messages. Otherwise the pull
 //! returns to the handler, which either responds or holds it in `long_poll.rs` until a message arrives or it times out.
 //!
-//! Invariant: no message above the confirmed offset is delivered.
+//! Invariant: no message is delivered before the store has confirmed it, that is, made it readable
+//! (`store/commit_log/flush.rs`).
 
 pub mod handler;
 pub mod long_poll;

@@ -1,4 +1,9 @@
 //! Tests of pulls, long polling, consumer offsets and message lookups.
+//!
+//! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 16 NO_PERMISSION, 17 TOPIC_NOT_EXIST, 19 PULL_NOT_FOUND, 20
+//! PULL_RETRY_IMMEDIATELY, 21 PULL_OFFSET_MOVED, 22 QUERY_NOT_FOUND, 23 SUBSCRIPTION_PARSE_FAILED, 24
+//! SUBSCRIPTION_NOT_EXIST, 25 SUBSCRIPTION_NOT_LATEST, 27 FILTER_DATA_NOT_EXIST, 29 INVALID_PARAMETER. `forbiddenType`
+//! is 1 for the broker, 2 for the group and 5 for the subscription.
 
 use bytes::BytesMut;
 
@@ -11,8 +16,8 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::QueueId;
 use crate::protocol::record::{BodyCrc, records};
 
-/// Returns the header fields of a pull by group `g`. The subscription of its heartbeat applies unless `sys_flag`
-/// selects the one in the header.
+/// Returns the header fields of a pull by group `g`. `sys_flag` is a sum of 1 (commit offset 1), 2 (long poll for 15 s)
+/// and 4 (use the header's subscription `a || b` instead of the one from the heartbeat).
 fn pull_fields<'a>(topic: &'a str, queue: &'a str, from: &'a str, sys_flag: &'a str) -> Vec<(&'a str, &'a str)> {
     vec![
         ("consumerGroup", "g"),
@@ -187,7 +192,8 @@ fn an_sql_pull_returns_only_matching_messages() {
     assert_eq!((bench.answer(id), bench.snapshot().held_pulls), (None, 1));
     bench.produce("t", 0, "more", "a\u{1}2\u{2}");
     assert_eq!(pull_result(&mut bench, id), (0, "8".to_owned(), 1));
-    // A pull that times out receives the offset after the messages that it skipped.
+    // Repeating the pull returns the match at once. The pull after it finds no match, times out, and receives the
+    // offset after the message that it skipped.
     let id = pull(&mut bench, "4");
     assert_eq!(pull_result(&mut bench, id), (0, "8".to_owned(), 1));
     let id = pull(&mut bench, "8");

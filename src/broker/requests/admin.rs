@@ -18,7 +18,8 @@ use crate::broker::pop;
 use crate::broker::pop::handler::assignment;
 use crate::broker::scheduled::timer::handler;
 
-/// These requests also apply to messages in flight and to retries, so their responses wait for the log.
+/// These requests also affect in-flight POP messages and retries. Those changes are commit log records, so the
+/// responses wait until the records are durable.
 const CHANGES_PENDING_WORK: [i32; 4] = [
     request::DELETE_TOPIC_IN_BROKER,
     request::DELETE_SUBSCRIPTIONGROUP,

@@ -1,10 +1,14 @@
-//! Request routing: maps a request code to its feature's handler (Java: `BrokerController.registerProcessor`). Pure.
+//! Request routing: maps a request code to its handler (Java: `BrokerController.registerProcessor`). This module does
+//! no I/O.
 //!
 //! ```text
 //! code -> its requirements (protocol/requests.rs) -> rejected if a pre-online broker, follower or slave cannot meet them
 //!      -> dispatch (below; admin.rs) -> handler -> Ok: the response is sent now or after a later event
 //!                                               -> Err: Error::to_response, the only mapping of errors to codes
 //! ```
+//!
+//! A `to: RequestId` parameter is the request to respond to. `turn` is the context that all handlers share: time,
+//! configuration, role and a view of the store.
 
 mod admin;
 pub(super) mod body;
@@ -42,9 +46,9 @@ const CLIENT_RECONSUME_TIMES_MIN_VERSION: i32 = version::V3_4_9;
 
 /// The immediate result of handling a request.
 pub(crate) enum Outcome {
-    /// Send this response once its gate is satisfied.
+    /// Send this response once its gate (the durability that it waits for) is satisfied.
     Respond(GatedResponse),
-    /// A reader runs this store query and responds.
+    /// A reader task runs this store query and responds.
     Query(Query),
     /// A later event produces the response.
     Deferred,
@@ -168,7 +172,7 @@ impl Core {
     }
 }
 
-/// Returns whether a request creates topics or groups, or `None` for any other request.
+/// Returns what a request creates (topics or groups), or `None` if it creates neither.
 fn creation_kind(catalogue: &Catalogue, command: &Command) -> Option<CreationKind> {
     match command.code {
         request::UPDATE_AND_CREATE_TOPIC => {

@@ -12,7 +12,8 @@ use crate::broker::error::Error;
 use crate::protocol::codes::request;
 use crate::protocol::requests::Requirement;
 
-/// Rejects requests that would make a slave diverge from its master, and reads if `slaveReadEnable` is false.
+/// Rejects requests that would make a slave diverge from its master: appends (`Write`), topic and group changes
+/// (`Tables`) and offset resets (`Rewind`). Also rejects reads if `slaveReadEnable` is false.
 pub(super) fn check_slave(turn: &Turn, code: i32, requirements: Requirement) -> Result<(), Error> {
     if !turn.is_slave() {
         return Ok(());

@@ -13,7 +13,7 @@ use crate::store::ReadMode;
 
 /// The maximum number of names listed in one warning.
 const LISTED_NAMES_MAX: usize = 10;
-/// Where Java keeps static topics.
+/// The file in which Java keeps static topics.
 const STATIC_TOPICS_FILE: &str = "topicQueueMapping.json";
 /// Java's timer wheel enqueues a timer within this time, unless timers are stored in RocksDB.
 const WHEEL_LAG_MILLIS: i64 = 10_000;
@@ -132,7 +132,8 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
     found.into_iter().filter(|(names, _)| !names.is_empty()).map(format_warning).collect()
 }
 
-/// Returns the first timer message that Java's wheel did not enqueue although its clock kept advancing.
+/// Returns the first timer message that Java's timer wheel never enqueued although the wheel kept running. Such a
+/// message indicates that Java stored its timers in RocksDB.
 fn first_timer_outside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset> {
     let range =
         Some(turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0))).filter(|range| range.min < range.max)?;

@@ -1,15 +1,15 @@
-//! The gate that holds responses until their result is durable.
+//! Holds each response until the condition for sending it, its `ResponseGate`, is met.
 //!
-//! ```text
-//! Stored           commit log flushed, replicated or committed --.
-//! MetadataChanged  a topic, a group or offsets ------------------+--> slaves have the metadata --> file saved --> Reply
-//! Immediate ------------------------------------------------------------------------------------------------------^
-//! ```
+//! - `Immediate`: the response is sent at once.
+//! - `MetadataChanged`: it waits until enough slaves have the changed topics or groups, and then until the metadata
+//!   file is saved.
+//! - `Stored`: it waits until the commit log is flushed, replicated or committed, and then for the topic table as
+//!   above.
 //!
 //! In a DLedger group, a topic or group change is itself a log record, and only its commit is awaited.
 //!
-//! A send also waits for the topic table, because it may have created its topic. A promoted slave, or this broker after
-//! a crash, could not deliver a message without its topic (Java: `createTopicInSendMessageMethod` persists before it
+//! A send waits for the topic table because it may have created its topic. A promoted slave, or this broker after a
+//! crash, could not deliver a message without its topic (Java: `createTopicInSendMessageMethod` persists before it
 //! stores).
 
 use crate::config::Role;
@@ -152,7 +152,8 @@ impl Core {
         }
     }
 
-    /// Releases slaves' metadata watches, responses that wait for slave sync, and suspended pulls.
+    /// Responds to the slaves' metadata watches (long polls for table changes) and to suspended pulls. Responses that
+    /// wait for slaves now wait only for the local file.
     pub(crate) fn release_waiters(&mut self, actions: &mut Vec<Action>) {
         let (watches, unconfirmed) = self.responses.slave_sync.drain();
         actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
@@ -164,7 +165,7 @@ impl Core {
         }
     }
 
-    /// Responds once enough slaves have the current metadata. The number required is based on that for messages.
+    /// Responds once enough slaves have the current metadata (see `required_slaves`).
     fn respond_when_slaves_synced(
         &mut self,
         change: ChangeKind,
@@ -250,7 +251,7 @@ impl Core {
 
     /// Returns the change count of each table.
     pub(crate) fn revisions(&self) -> Revisions {
-        // Members of a DLedger group have topics and groups from the log.
+        // Members of a DLedger group get topics and groups from the commit log, so those two counts stay 0.
         let uses_slave_sync = self.ha.log.member.is_none();
         Revisions {
             topics: if uses_slave_sync { self.metadata.topics.change_count() } else { 0 },
@@ -268,8 +269,8 @@ impl Core {
     }
 }
 
-/// Responds to a request that repeats one whose record is in the log, without an append. That record may not be safe
-/// yet, so the response waits until the whole log is.
+/// Responds to a duplicate request, whose record is already in the commit log, without appending again. That record may
+/// not be durable yet, so the response waits until the whole log is.
 pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Command, actions: &mut Vec<Action>) {
     let (turn, leadership) = (&core.turn, &core.ha);
     let end = turn.view.log_range().1;

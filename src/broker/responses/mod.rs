@@ -1,11 +1,12 @@
 //! Responses that wait until their result is durable: in the commit log, on the slaves, or in a metadata file (Java:
 //! `GroupCommitService`, `GroupTransferService`).
 //!
-//! `waiters.rs` waits for flushes, replicas and DLedger commits, and `slave_sync_waiters.rs` for slaves to have changed
-//! metadata. `handler.rs` is the gate that these responses pass.
+//! `waiters.rs` holds responses until their records are flushed, replicated or committed by a DLedger group.
+//! `slave_sync_waiters.rs` holds them until slaves have fetched a metadata change. `handler.rs` decides what each
+//! response waits for, and sends it.
 //!
-//! Invariant: success is not reported before the promised durability is reached. The state here knows nothing about the
-//! request, topics, clients, offsets or the broker's role.
+//! Invariant: success is not reported before the promised durability is reached. The types here do not depend on the
+//! content of the request, topics, clients, offsets or the broker's role.
 
 pub(crate) mod handler;
 pub mod slave_sync_waiters;
@@ -55,8 +56,8 @@ pub enum ResponseGate {
         /// The end offset of the appended messages.
         end: PhysicalOffset,
     },
-    /// Like `Stored`, for the record of what a consumer received or acknowledged, but a flush or replication timeout
-    /// still yields success. The consumer could not act on such an error, and would lose a delivery attempt.
+    /// Like `Stored`, but a flush or replication timeout still yields success. It is used for POP checkpoints and acks:
+    /// the consumer could not act on such an error, and would lose a delivery attempt.
     BestEffort {
         /// The required durability.
         durability: Durability,
@@ -87,7 +88,7 @@ impl From<Command> for GatedResponse {
 pub enum ChangeKind {
     /// The request changed this table.
     Metadata(ConfigFile),
-    /// A message, which may have created its topic.
+    /// The request was a send, which may have auto-created its topic.
     Message,
 }
 
@@ -101,7 +102,8 @@ pub struct PendingResponses {
     pub waiters: DurabilityWaiters<AwaitingDurability>,
     /// Responses that wait for slaves to fetch metadata.
     pub slave_sync: SlaveSyncWaiters<RequestId, AwaitingSlaveSync>,
-    /// Responses that wait for a metadata file to be written.
+    /// Schedules the writes of the metadata files (`topics.json` and so on), and holds the responses that wait for
+    /// them.
     pub files: Persistence,
     /// Responses that wait for the broker's properties file to be written.
     pub config_file: ConfigFileWrites,

@@ -1,10 +1,9 @@
 //! Tracking of the slaves' progress in syncing the metadata tables that are not in the commit log.
 //!
-//! ```text
-//! slave:  sends a watch (a long poll) with its revisions: topics 7, groups 3, ...; it completes when a table changes
-//! master: topic created -> topics 8 -> the watch completes -> the slave fetches the table and watches with topics 8
-//!                                      SYNC_MASTER: only now is the topic creation acknowledged
-//! ```
+//! A table's revision counts its changes. A slave sends a watch: a long poll that names the revisions that it has, and
+//! completes when a table changes. For example, the slave watches with topic revision 7. Creating a topic raises the
+//! revision to 8 and completes the watch. The slave fetches the table and watches again with revision 8. Only then does
+//! a SYNC_MASTER acknowledge the creation.
 //!
 //! Java slaves poll once a minute, so later changes are lost when such a slave is promoted. They do not watch, and no
 //! response waits for them. DLedger members get topics and groups from their log and watch only for offsets.
@@ -21,7 +20,7 @@ const OFFSET_NOTIFY_INTERVAL_MILLIS: i64 = 100;
 /// s.
 const SLAVE_EXPIRY_MILLIS: i64 = 15_000;
 
-/// How often each table has changed.
+/// The revision of each table: the number of times that it has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Revisions {
     /// `topics.json`.
@@ -35,7 +34,7 @@ pub struct Revisions {
 }
 
 impl Revisions {
-    /// Whether topics and groups are those of `other`, or later ones.
+    /// Returns whether the topic and group revisions are at least those of `other`.
     fn covers(self, other: Revisions) -> bool {
         self.topics >= other.topics && self.groups >= other.groups
     }
@@ -119,8 +118,8 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         due
     }
 
-    /// Returns whether `slaves` slaves have these topic and group revisions. If fewer are active, all active ones
-    /// suffice.
+    /// Returns whether the required number of slaves (`slaves`) have these topic and group revisions. If fewer are
+    /// active, all active ones suffice.
     #[must_use]
     pub fn is_synced(&self, now: Moment, slaves: usize, revisions: Revisions) -> bool {
         if slaves == 0 {
@@ -161,7 +160,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         }
     }
 
-    /// Whether a slave is known not to have these topics and groups.
+    /// Returns whether an active slave has older topic or group revisions than these.
     #[must_use]
     pub fn is_behind(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
         self.slaves.get(&slave).is_some_and(|slave| {

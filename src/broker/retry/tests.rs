@@ -1,5 +1,8 @@
 //! Tests that an accepted message can be retried, delivered and dead-lettered, whatever its size and the broker's
 //! state.
+//!
+//! Response code 0 is SUCCESS. Field `j` of SEND_MESSAGE_V2 is `reconsumeTimes`, and 17 exceeds the default maximum
+//! of 16. `bodies` concatenates the message bodies of a topic, and `wait` takes seconds.
 
 use crate::broker::testing::messages::{bench, bodies, messages, property, send, update_topic, wait};
 use crate::broker::testing::{Bench, send_fields};

@@ -53,10 +53,10 @@ pub struct StartedBroker {
     pub handle: Handle,
     /// The number of messages retained in its non-system topics.
     pub messages: i64,
-    /// The topics to register and the configuration in force, again after every change.
+    /// Publishes the topics to register and the current configuration after every change.
     pub registrations: tokio::sync::watch::Receiver<RegistrationInfo>,
-    /// Whether it is a master that started with an empty store, so that other brokers of its name may hold earlier
-    /// data.
+    /// Whether it is a master that started with an empty store. Other brokers with the same broker name may then hold
+    /// earlier data.
     pub checks_for_replicas: bool,
     /// Whether it is online or pre-online. It is registered with NameServers only when online.
     pub presence: tokio::sync::watch::Receiver<Presence>,
@@ -132,7 +132,7 @@ impl Handle {
         let _dropped = self.raft_events.try_send(raft::Event::ProcessEnded { member });
     }
 
-    /// Cluster, name and id.
+    /// Returns the cluster name, broker name and broker id.
     #[must_use]
     pub fn identity(&self) -> &BrokerIdentity {
         &self.identity
@@ -168,7 +168,7 @@ impl Handle {
         self.send_control.send(control).await.ok()
     }
 
-    /// Returns how far this broker is behind its upstream, or `None` if it does not replicate from another broker.
+    /// Returns how far this broker is behind the one that it replicates from, or `None` if there is none.
     #[must_use]
     pub fn replication_status(&self) -> Option<CatchUpStatus> {
         *self.replication_status.borrow()
@@ -180,13 +180,13 @@ impl Handle {
         &self.stages
     }
 
-    /// Requests that wait in the mailbox.
+    /// Returns the number of requests that wait in the mailbox.
     #[must_use]
     pub fn queued_requests(&self) -> usize {
         self.mailbox_limit.saturating_sub(self.mailbox.capacity())
     }
 
-    /// Requests refused because the mailbox was full.
+    /// Returns the number of requests that were rejected because the mailbox was full.
     #[must_use]
     pub fn rejected_requests(&self) -> u64 {
         self.rejected_requests.load(Ordering::Relaxed)

@@ -1,9 +1,12 @@
-//! Reader tasks, each of which reads the store for one request outside the actor. The actor may do very small reads
-//! itself.
+//! Reader tasks, each of which reads the store for one request outside the broker's actor. The actor may do very small
+//! reads itself.
 //!
-//! A read is first tried from the page cache, and moves to the I/O pool only if it would block. At most
+//! A read is first tried from the page cache. If it would block, it is a cold read and moves to the I/O pool. At most
 //! [`COLD_READS_MAX`] times `io_weight` reads of one broker wait for the disk at a time. Further reads queue here, not
 //! in the pool.
+//!
+//! Results go to the core, the broker's state and logic inside the actor. A scan is a read that a feature, such as POP,
+//! defines for its own use.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -88,7 +91,7 @@ impl Readers {
         std::mem::swap(&mut *self.completed_pulls.lock().unwrap_or_else(PoisonError::into_inner), pulled);
     }
 
-    /// Buffers a completed pull for the actor's next turn, which comes with the consumer's next request or within a
+    /// Buffers a completed pull until the actor next runs, which happens with the consumer's next request or within a
     /// second.
     async fn record_completed_pull(&self, pulled: PullCompleted) {
         let excess = {
@@ -106,7 +109,8 @@ impl Readers {
     /// capacity. Otherwise spawns a reader.
     pub(super) fn try_pull_inline(&self, pull: Box<Pull>, mut slot: ReplySlot) -> InlineRead {
         let end = self.view.queue_range(&pull.topic, pull.queue).max;
-        // One message may wake any number of filtering pulls, and each has a budget of its own.
+        // SQL92 pulls are never read inline: one message may wake any number of them, and each may do a full read's
+        // worth of filtering.
         if pull.search.is_none()
             && pull.from >= end + -INLINE_READ_MESSAGES_MAX
             && slot.may_read_now()
@@ -187,7 +191,8 @@ impl Readers {
         });
     }
 
-    /// Runs a scan once all its recipients have outbound capacity. A recipient may already hold a permit.
+    /// Runs a scan once all connections that will receive its data have outbound capacity. A connection may already
+    /// come with a permit, which reserves that capacity.
     pub(super) fn scan_for(&self, scan: Arc<dyn Scan>, recipients: Vec<(Connection, Option<ReadPermit>)>) {
         let readers = self.clone();
         self.spawn(async move {
@@ -367,7 +372,7 @@ pub fn read_delayed_entries(
     Ok(entries)
 }
 
-/// The offsets that a reset moves a group to.
+/// Returns the offset in each queue to which an offset reset moves the group.
 ///
 /// # Errors
 /// [`ReadError`].

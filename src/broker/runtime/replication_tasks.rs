@@ -1,5 +1,5 @@
-//! A broker's replication tasks. They fetch the commit log and metadata from its upstream, and serve its commit log to
-//! followers.
+//! A broker's replication tasks. They fetch the commit log and metadata from its upstream (the master or leader that it
+//! replicates from), and serve its commit log to followers (slaves or other DLedger members).
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -71,7 +71,7 @@ pub enum StartError {
     /// Its store did not open.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// A configuration file cannot be read; neither can its `.bak`.
+    /// A metadata file cannot be read, and neither can its `.bak` copy.
     #[error(
         "{folder}/{file} cannot be read ({reason}), and neither can its .bak; restore it, or remove both to start \
          without it"
@@ -84,7 +84,7 @@ pub enum StartError {
         /// The error.
         reason: String,
     },
-    /// The epochs of its log cannot be read or written.
+    /// The epoch file, or the file that lists a master's slaves, cannot be read or written.
     #[error("{path}: {reason}")]
     Epochs {
         /// The file.
@@ -92,7 +92,7 @@ pub enum StartError {
         /// The error.
         reason: String,
     },
-    /// The changes of topics and groups in the log of a member cannot be read.
+    /// The topic and group changes in a DLedger member's commit log cannot be read.
     #[error("the changes of topics and groups in the log cannot be read: {0:?}")]
     MetadataChanges(store::ReadError),
     /// A state file, such as a DLedger member's term and vote, cannot be read or written.
@@ -127,10 +127,10 @@ pub struct PeerChannels {
     pub local_links: watch::Receiver<LocalLinks>,
 }
 
-/// Starts a broker; `progress` shows how far its recovery is.
+/// Starts a broker. `progress` reports how far the recovery of its store has come.
 ///
 /// # Errors
-/// [`StartError`]; nothing of the broker is left then.
+/// [`StartError`]. No task or store lock of the broker remains after an error.
 pub async fn start(
     config: Arc<Broker>,
     env: &Env,
@@ -424,8 +424,9 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
 /// Loads the epochs, which record which master wrote each part of the commit log.
 ///
 /// A master begins a new epoch at each start, so that followers can tell data it has lost from data it writes now. A
-/// master that waits for other replicas begins its epoch after catching up. `birth`, if set, determines the number of
-/// an epoch that begins now. The returned flag is true if that epoch could not be saved because the disk is full.
+/// master that waits for other replicas begins its epoch after catching up. If `epoch_seed` is set, an epoch begins now
+/// and the seed determines its number. The returned flag is true if that epoch could not be saved because the disk is
+/// full.
 fn load_epochs(
     config: &Broker,
     disk: &dyn Disk,
@@ -495,7 +496,9 @@ mod tests {
         check(ACTING, &[known_slave], Some("1\n"));
         check(ACTING, &[], None);
         check("", &[("slaves", "*\n*1\n1\n")], Some("*\n*1\n1\n"));
-        // A new resync request clears the recorded source, because the source may now be a different slave.
+        // In the `slaves` file, `*` means that a resync is needed, `*1` that its source is slave 1, and `1` is a known
+        // slave. The file `give-way` requests a new resync, which clears the recorded source, because the source may
+        // now be a different slave.
         check("", &[("slaves", "*\n*1\n1\n"), ("give-way", "")], Some("*\n1\n"));
     }
 }

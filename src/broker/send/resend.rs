@@ -42,8 +42,8 @@ pub(super) fn without_stale_properties(
     Some(text)
 }
 
-/// Returns the delay properties that have already elapsed and would override a new delay. If the message has only one
-/// delay, it is applied again, since the producer may have set it again.
+/// Returns the delay properties that have already elapsed and would override a new delay. A single delay property is
+/// kept, because an old one cannot be told from one that the producer has just set.
 fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) -> &'static [&'static str] {
     let has = |name| properties::get(client_properties, name).is_some();
     let number = |name| properties::get(client_properties, name)?.parse::<i64>().ok();
@@ -53,8 +53,9 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
         return if has(key::REAL_TOPIC) && has_new_time { &[key::DELAY_TIME_LEVEL] } else { &[] };
     };
     let is_escape = header.producer_group.starts_with(ESCAPE_GROUP_PREFIX);
-    // Checks whether a delay in seconds is the one that produced the old timer slot. The slot starts less than one
-    // timer precision before the delivery time, which was computed from approximately the enqueue time.
+    // Checks whether a delay in seconds is the one that produced the old timer slot. The tolerance is twice the timer
+    // precision: once for rounding the delivery time to its slot, and once for the gap between the message's arrival
+    // and its recorded enqueue time.
     let matches_slot = |seconds: i64| {
         let time = number(key::TIMER_ENQUEUE_MS).map(|enqueued| Millis(enqueued).plus(seconds.saturating_mul(1_000)));
         time.is_some_and(|time| time.since(Millis(slot)).saturating_abs() <= 2 * turn.config.timers.precision_millis)

@@ -8,7 +8,7 @@ use crate::protocol::properties;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::{NewMessage, ReadMode, ScanLimit};
 
-/// A broker with the topic `t` of two queues.
+/// Creates a broker that has a topic `t` with two queues. `config_lines` are added to its `[[broker]]` table.
 pub(crate) fn bench(lines: &str) -> Bench {
     let mut bench = Bench::with(lines);
     bench.create_topic("t");
@@ -21,14 +21,14 @@ pub(crate) fn update_topic(bench: &mut Bench, topic: &str, changes: &[(&str, &st
     assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
 }
 
-/// Sends a message to queue 0, which must succeed.
+/// Sends a message with these properties to queue 0, asserts that it succeeds, and returns the response.
 pub(crate) fn send(bench: &mut Bench, topic: &str, body: &str, given: &[(&str, &str)]) -> Command {
     let answer = bench.produce(topic, 0, body, &properties::from_pairs(given.iter().copied()));
     assert_eq!(answer.code, 0, "{:?}", answer.remark);
     answer
 }
 
-/// The messages of queue 0.
+/// Returns the messages in queue 0 of a topic.
 pub(crate) fn messages(bench: &Bench, topic: &str) -> Vec<NewMessage> {
     let limit = ScanLimit { messages: 1_000, bytes: usize::MAX };
     let run =
@@ -46,12 +46,13 @@ pub(crate) fn property<'m>(message: &'m NewMessage, name: &str) -> Option<&'m st
     properties::get_stored(&message.properties, name)
 }
 
-/// Lets time pass in steps of half a second.
+/// Advances the simulated time in steps of half a second.
 pub(crate) fn wait(bench: &mut Bench, seconds: i64) {
     (0..2 * seconds).for_each(|_| bench.pass(500));
 }
 
-/// Makes retention delete the first file of the log, so that what waits in it is copied forward. Takes at most 90 s.
+/// Makes retention delete the first commit log file. Messages in it that still await delivery are first appended to the
+/// log again. Advances the simulated time by 90 s.
 #[expect(clippy::disallowed_methods, reason = "the test makes a file old")]
 pub(crate) fn expire_first_file(bench: &mut Bench) {
     while bench.machine.store.written().0 < 1_100_000 {

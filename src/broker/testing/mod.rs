@@ -1,7 +1,8 @@
-//! A test harness that runs a broker's machine on a small real store in a temporary directory.
+//! A test harness that runs a broker's `Machine` (its logic and store) on a small real store in a temporary directory.
 //!
 //! Tests send requests and inspect the responses and other actions. There are no tasks and time is simulated. The work
-//! of readers and of the I/O pool is done synchronously, and its results arrive in the next turn.
+//! of reader tasks and of the I/O pool is done synchronously, and its results arrive in the next turn (batch of
+//! inputs).
 
 #![allow(clippy::disallowed_methods, reason = "tests look at files")]
 
@@ -53,19 +54,19 @@ pub(crate) struct Bench {
     pub(super) replies: Vec<(RequestId, Command)>,
     /// Actions that the harness only records, such as those for clients, NameServers and the broker's properties file.
     pub(super) outside: Vec<Action>,
-    /// Whether config files can be written.
+    /// Whether writes of metadata files succeed. While this is false, they fail with "no space".
     pub(super) disk_works: bool,
-    /// Files written so far.
+    /// The metadata files that the broker has tried to write, in order.
     pub(super) written: Vec<ConfigFile>,
-    /// How long a write to the log takes.
+    /// The duration reported for each commit log write.
     pub(super) append_takes: Duration,
     /// Whether store jobs run. While this is false, nothing is flushed.
     pub(super) jobs_run: bool,
-    /// Reads for pulls and scans so far. A real broker runs each as a task of its own.
+    /// The number of reads for pulls and scans so far. A real broker runs each as a task of its own.
     pub(super) reads: usize,
     /// The number of turns after which a real broker would have yielded to other tasks.
     pub(super) yields: usize,
-    /// Jobs that wait for `jobs_run`.
+    /// Store jobs that wait for `store_jobs_enabled`.
     jobs: Vec<Job>,
     inputs: Inputs,
     disk: Arc<dyn Disk>,
@@ -74,7 +75,7 @@ pub(crate) struct Bench {
     _dir: tempfile::TempDir,
 }
 
-/// A broker configured by the lines of a `[[broker]]` table.
+/// Returns the configuration of broker `b` in cluster `c`, with `config_lines` added to its `[[broker]]` table.
 pub(super) fn broker(root: &Path, lines: &str) -> Arc<Broker> {
     let text = format!(
         "[[broker]]\nbrokerName = \"b\"\nbrokerClusterName = \"c\"\nlistenPort = 10911\nstorePathRootDir = {root:?}\n\
@@ -101,13 +102,13 @@ fn open(config: Arc<Broker>, disk: &Arc<dyn Disk>, loaded: &LoadedMetadata, now:
     Machine::new(store, core)
 }
 
-/// The client with this connection.
+/// Returns the client on this connection. Its port is 40000 plus the connection id.
 pub(super) fn client(connection: u64) -> Client {
     let port = 40_000 + u16::try_from(connection).unwrap();
     Client { connection: ConnectionId(connection), remote: SocketAddr::from(([127, 0, 0, 1], port)) }
 }
 
-/// A request of a Java 5.5.0 client.
+/// Builds a request as a Java 5.5.0 client would send it.
 pub(super) fn command(code: i32, fields: &[(&str, &str)], body: impl Into<Bytes>) -> Command {
     let version = crate::protocol::codes::version::V5_5_0;
     let mut command = Command { code, version, body: body.into().into(), ..Command::default() };
@@ -156,7 +157,7 @@ impl Bench {
         bench
     }
 
-    /// Opens the store again after a crash of the process. Only the log and the topics are left.
+    /// Simulates a process crash and opens the store again. Of the metadata files, only the topic table survives.
     pub(super) fn reopen(self) -> Bench {
         let Bench { machine: Machine { core, store, .. }, .. } = self;
         let config = Arc::clone(&core.turn.config);
@@ -181,7 +182,7 @@ impl Bench {
         id
     }
 
-    /// Sends requests from client 1 in one turn. If `is_prepared` is false, sends bypass the fast path.
+    /// Sends requests from client 1 in one turn. If `use_fast_path` is false, sends take the general path.
     pub(super) fn send_together(&mut self, commands: &[Command], is_prepared: bool) {
         for command in commands.iter().cloned() {
             let request = Event::Request { id: RequestId(self.requests), client: client(1), command };
@@ -227,7 +228,7 @@ impl Bench {
         seen.finish().0
     }
 
-    /// Lets time pass.
+    /// Advances the simulated time and runs the broker until it is idle.
     pub(super) fn pass(&mut self, millis: i64) {
         self.now = self.now.plus(millis);
         self.settle();
@@ -249,7 +250,8 @@ impl Bench {
         panic!("the broker did not become idle");
     }
 
-    /// One turn with these events. Returns the results of its reads, for the test to deliver when it likes.
+    /// Runs one turn with these events. Returns the resulting events, such as read results, so that the test decides
+    /// when to deliver them.
     pub(super) fn single_turn(&mut self, events: Vec<Event>) -> Vec<Event> {
         events.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
         self.turn().1
@@ -305,7 +307,8 @@ impl Bench {
         self.ask(request::SEND_MESSAGE_V2, &fields, body)
     }
 
-    /// A heartbeat of a consumer of `topics`, and of a producer of group `p`.
+    /// Sends a heartbeat from `client-<connection>`, as a consumer of `topics` in `group` and as a producer of group
+    /// `p`. Returns the response.
     pub(super) fn beat(&mut self, connection: u64, group: &str, topics: &[&str]) -> Command {
         let subscription = |topic: &&str| SubscriptionData {
             topic: (*topic).to_owned(),
@@ -441,7 +444,9 @@ pub(super) fn topic_fields(topic: &str) -> Vec<(&str, &str)> {
     ]
 }
 
-/// Returns the header of SEND_MESSAGE_V2.
+/// Returns the header of SEND_MESSAGE_V2, whose fields have one-letter names: `a` producer group, `b` topic, `c`
+/// default topic, `d` default queue count, `e` queue id, `f` sysFlag, `g` born timestamp, `h` flag, `i` properties, `j`
+/// reconsume times, `k` unit mode, `m` batch.
 pub(super) fn send_fields<'a>(topic: &'a str, queue: &'a str, properties: &'a str) -> Vec<(&'a str, &'a str)> {
     vec![
         ("a", "p"),

@@ -1,10 +1,14 @@
 //! Transaction check-backs (Java: `TransactionalMessageServiceImpl.check`).
 //!
-//! Every `transactionCheckInterval`, a check round copies each open half message to the end of the commit log and asks
-//! its producer group for the outcome. The copy carries the check count, and the old file is no longer needed. While
-//! the disk is too full for sends, producers are asked without a copy, and those checks are not counted.
+//! Every `transactionCheckInterval`, a *check round* copies each open half message to the end of the commit log and
+//! asks its producer group for the outcome. The copy carries the check count, and the old file is no longer needed.
+//! While the disk is too full for sends, producers are asked without a copy, and those checks are not counted.
 //!
-//! A rescue round only copies the half messages that retention is about to delete, without asking producers.
+//! A *rescue round* only copies the half messages that retention is about to delete, without asking producers. A slave
+//! acting as master cannot write, so it forwards each half message to another master (an *escape*).
+//!
+//! A half message is *inherited* if it was stored before this broker took on its current role. A *turn* is one batch of
+//! events processed by the broker's actor.
 
 use std::collections::VecDeque;
 
@@ -72,8 +76,8 @@ impl Checker {
             .then(|| self.running.map_or(self.next_round, |round| round.next_step))
     }
 
-    /// Returns when to retry sending pending checks. A copy may be dispatched late in a turn, and a leader without a
-    /// leader lease holds its checks back.
+    /// Returns when to retry sending pending checks. They remain pending if their copy was dispatched late in a turn,
+    /// or while a DLedger leader has no leader lease.
     pub(super) fn checks_deadline(&self, turn: &Turn) -> Option<Moment> {
         self.pending_checks
             .front()
@@ -124,8 +128,9 @@ impl Transactions {
             .iter_after(round.last_visited)
             .take_while(|half| half.physical < round.end && (!is_acting || is_due(half)))
             .filter(is_due);
-        // An inherited half message may already be committed. The commit can precede the replayed range if Java copied
-        // the half message afterwards, and on a slave it can also follow that range.
+        // The replay may have missed the commit of an inherited half message, so its outcome is looked up. The commit
+        // precedes the replayed range if Java copied the half message after it. On a slave, it can also follow that
+        // range.
         let lookups: Vec<_> = due
             .take(if is_acting { 1 } else { HALVES_PER_STEP_MAX })
             .map(|half| {
@@ -203,8 +208,8 @@ impl Transactions {
             let stored = match queue {
                 Some(Ok(Some(_))) => stored,
                 Some(Ok(None)) | None => None,
-                // The topic's deletion is pending. A copy would follow its tombstone in the commit log and survive the
-                // deletion.
+                // The topic is being deleted. A copy would come after the deletion's position in the commit log, and so
+                // would survive the deletion.
                 Some(Err(_)) if self.role == TransactionRole::Leader => continue,
                 Some(Err(_)) => return self.checker.finish_round(turn),
             };

@@ -1,5 +1,6 @@
-//! Transaction checkpoint: the position from which the next leader replays the commit log. It is stored as the consumer
-//! offsets of Java's system group, which are saved and replicated like all other offsets.
+//! Transaction checkpoint: the position from which the commit log is replayed after a restart or failover to find the
+//! open transactions. It is stored as the consumer offsets of Java's system group, which are saved and replicated like
+//! all other offsets.
 
 use super::records::QUEUE;
 use super::{TransactionRole, Transactions};

@@ -1,5 +1,9 @@
 //! Commit, rollback and resume requests for a single transaction (Java: `EndTransactionProcessor`,
 //! `resumeCheckHalfMessage`).
+//!
+//! A transaction is *given up* after too many check-backs; an operator can *resume* its checks. A request is *parked*
+//! (queued for later) while the table of open transactions is incomplete. A *fingerprint* is a hash that all copies of
+//! a half message share.
 
 use std::sync::Arc;
 

@@ -127,7 +127,8 @@ pub(in crate::broker) fn on_write_done(
     }
 }
 
-/// Runs the transaction work of a turn: sends check-backs, starts reads and saves checkpoint offsets.
+/// Runs the transaction work of a turn (one batch of events in the broker's actor): sends check-backs, starts reads and
+/// saves checkpoint offsets.
 pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     let role = match (core.ha.is_delivering(&core.turn), core.turn.is_slave()) {
         (false, _) => TransactionRole::None,

@@ -1,24 +1,26 @@
 //! Transactional messages (Java: `TransactionalMessageServiceImpl`, `EndTransactionProcessor`). A half message is
-//! stored invisibly and becomes readable when its producer commits it.
+//! stored invisibly and becomes readable when its producer commits it. An op record marks a half message as finished.
 //!
 //! ```text
-//! send ---> half message --commit (end_transaction.rs)--> the message in its topic      + op record
-//!             |     ^    --rollback--------------------->                                 op record
-//!  check-back |     |
-//! (checker.rs)+-----+ a copy is appended, and the producer group is asked               + op record
-//!             +-----> checked too often: TRANS_CHECK_MAX_TIME_TOPIC, until request 323  + op record
-//!             +-----> its topic was deleted:                                              op record
-//!             '-----> on an acting master: another master takes it over
+//! event                               records appended
+//! commit (end_transaction.rs)         the message in its real topic, and an op record
+//! rollback                            an op record
+//! check-back (checker.rs)             a copy of the half message, and an op record for the old one
+//! too many check-backs ("given up")   the message in TRANS_CHECK_MAX_TIME_TOPIC, and an op record
+//! the topic was deleted               an op record
 //! ```
 //!
-//! An op record marks a half message as finished. Records have Java's format (`records.rs`). The commit log is the
-//! source of truth: a new leader replays it from the oldest half message that may be open (`replay.rs`). Two consumer
-//! offsets store that position (`checkpoint.rs`).
+//! RESUME_CHECK_HALF_MESSAGE (323) reopens a transaction that was given up. An acting master cannot write, so it hands
+//! open transactions to another master.
+//!
+//! Records have Java's format (`records.rs`). The commit log is the source of truth: a new master replays it from the
+//! oldest half message that may be open (`replay.rs`). Two consumer offsets store that position (`checkpoint.rs`). A
+//! *turn* is one batch of events processed by the broker's actor.
 //!
 //! Invariants:
 //! - A transaction has one open half message, whichever of its copies a producer names.
 //! - The replacement of a half message is written before its op record, in the same append.
-//! - A committed message counts as the op record.
+//! - A committed message finishes its half message even if the op record is missing.
 //! - The checkpoint offsets never pass a transaction whose end could still be lost.
 //!
 //! The state knows nothing about topics, clients or how the broker's role is decided.
@@ -67,7 +69,7 @@ pub enum TransactionRole {
     /// Another broker is responsible for the transactions.
     #[default]
     None,
-    /// The broker ends transactions and sends check-backs.
+    /// The broker is the master, in any HA mode. It ends transactions and sends check-backs.
     Leader,
     /// The broker is a slave acting as master. It cannot write, so it hands transactions to another master.
     ActingMaster,
@@ -213,8 +215,8 @@ impl Transactions {
     ) {
         let open = written.closed_half.as_ref().map(|half| half.offset);
         let op_record = match written.kind {
-            // The transaction may have been given up, now or earlier. Only an indexed rollback record keeps a late
-            // commit or a resume from reviving it.
+            // The transaction may have been given up, now or earlier. Only a rollback record in the key index keeps a
+            // late commit or a resume from reopening it.
             WriteKind::Rollback {
                 ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. },
                 ..
@@ -326,7 +328,7 @@ impl Transactions {
         self.role == TransactionRole::Leader && self.replay.is_none() && self.copies_in_flight == 0
     }
 
-    /// When [`Transactions::maintain`] has something to do.
+    /// Returns when [`Transactions::maintain`] next has work to do.
     #[must_use]
     pub fn next_deadline(&self, turn: &Turn) -> Option<Moment> {
         if let Some(replay) = &self.replay {

@@ -1,4 +1,8 @@
-//! Store reads for transactions, which run outside the broker's turn.
+//! Store reads for transactions, which run outside the broker's actor.
+//!
+//! There are three kinds: a chunk of the commit log for the replay, the half message that a request names, and the half
+//! messages that are due for a check-back. A transaction is *given up* after too many check-backs. `generation` changes
+//! with the broker's role, so that stale results can be ignored.
 
 use std::sync::Arc;
 
@@ -63,8 +67,8 @@ pub(super) struct StoredHalf {
 /// decided later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TransactionOutcome {
-    /// The transaction is open, was handed over, or was rolled back before its half message was ever read from the
-    /// store. Also used if the index was not queried or is disabled.
+    /// No outcome was found: the transaction is open, was handed to another master, or was rolled back while its half
+    /// message was still cached, which leaves no index entry. Also used if the index was not queried or is disabled.
     Unknown,
     GivenUp,
     RolledBack,

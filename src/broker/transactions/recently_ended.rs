@@ -1,5 +1,5 @@
-//! Cache of recently ended transactions. The index contains an outcome only after dispatch, so a read that began
-//! earlier would miss it.
+//! Cache of recently ended transactions. The store's key index contains an outcome only after dispatch, so a read that
+//! began earlier would miss it.
 
 use std::collections::VecDeque;
 
@@ -13,9 +13,10 @@ const ENTRIES_MAX: usize = 4_096;
 /// An ended transaction and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EndedTransaction {
-    /// The queue offset of the half message that the commit, rollback or give-up referred to.
+    /// The queue offset of the half message that was committed, rolled back or given up after too many check-backs.
     pub(super) half_offset: QueueOffset,
-    /// The fingerprint, or `None` if the half message was never read from the store and therefore has no copies.
+    /// The hash that all copies of the half message share, or `None` if it was never read from the store and therefore
+    /// has no copies.
     pub(super) fingerprint: Option<Fingerprint>,
     pub(super) outcome: TransactionOutcome,
 }

@@ -1,7 +1,8 @@
 //! Commit log replay that finds the open transactions.
 //!
 //! The half message and op queues alone are not enough: Java writes op records seconds after the commits, and never
-//! writes them if it stops in between.
+//! writes them if it stops in between. A *fingerprint*, a hash that all copies of a half message and its committed
+//! message share, links these records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::protocol::sys_flag;
 use crate::protocol::topic_name::{TRANSACTION_CHECK_MAX_TIME, TRANSACTION_HALF, TRANSACTION_OP_HALF};
 use crate::store::{ReadError, ReadMode, View};
 
-/// The number of commit log bytes replayed per turn.
+/// The number of commit log bytes replayed per read.
 const CHUNK_BYTES: i64 = 4 << 20;
 /// A read that has failed is tried again after this long.
 const RETRY_MILLIS: i64 = 1_000;
@@ -58,8 +59,8 @@ struct ReplayedHalf {
     immunity_millis: Option<i64>,
     fingerprint: Fingerprint,
     is_copy: bool,
-    /// The queue offset of the original, which Java stores in its copy of an immune half message. The original's op
-    /// record also ends the copy.
+    /// The queue offset of the original, which Java stores when it copies a half message that is still within its check
+    /// immunity time. The original's op record also ends the copy.
     original_offset: Option<QueueOffset>,
 }
 

@@ -26,7 +26,8 @@ pub(super) struct OpenHalf {
     pub(super) op_offset: QueueOffset,
     /// Check rounds skip the half message until this time.
     pub(super) due: Moment,
-    /// The fingerprint, which is known for every half message that was read from the commit log.
+    /// The hash that all copies of the half message share. It is known for every half message that was read from the
+    /// commit log.
     pub(super) fingerprint: Option<Fingerprint>,
     pub(super) is_copy: bool,
     /// Whether the half message was already in the commit log at the last role change.

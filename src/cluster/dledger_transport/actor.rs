@@ -1,4 +1,9 @@
-//! The transport's actor. All envelopes, rosters and stop events pass through this one task, which keeps them in order.
+//! The actor of the transport between members of DLedger groups. All envelopes, rosters and stop events pass through
+//! this one task, which keeps them in order.
+//!
+//! A member is one broker of a DLedger group. An envelope is a Raft message with its group, sender and recipient. A
+//! stream is the connection between two containers, and a roster is the list of members that a container hosts.
+//! `TransportPlan` makes the routing and dialing decisions, and the actor carries them out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! Listener on a member's port. The first four bytes distinguish container streams from replication connections.
+//! Listener on the port of a member (one broker of a DLedger group). The first four bytes distinguish two kinds of
+//! connections: container streams, which carry Raft messages from another container, and replication connections from
+//! slaves, which are handed off to the member's broker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +24,7 @@ const UNIDENTIFIED_MAX: u64 = 64;
 /// Delay before peeking again when fewer than four bytes have arrived.
 const PEEK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The port of one member.
+/// The listener on the port of one member. `owner` is the name of the member's broker, for log lines and tasks.
 #[derive(Clone)]
 pub(super) struct MemberListener {
     pub(super) owner: Arc<str>,

@@ -1,5 +1,6 @@
-//! Message transport between members of DLedger groups: direct within a container, and over one stream for all groups
-//! between two containers.
+//! Message transport between members (brokers) of DLedger groups. Delivery is direct within a container. Between two
+//! containers, one connection, called a stream, carries all groups. An envelope is a Raft message with its group,
+//! sender and recipient.
 //!
 //! ```text
 //!  broker --Envelope--\                                     /--> broker of this process (deliver, on_peer_stopped)
@@ -89,15 +90,15 @@ pub(crate) struct GroupMember {
 pub(crate) struct Counters {
     /// Streams currently open to other containers.
     pub(crate) streams: AtomicU64,
-    /// Envelopes given to members of this process, whether they came from one or over a stream.
+    /// Envelopes delivered to members of this process, whether the sender is local or in another container.
     pub(crate) delivered: AtomicU64,
-    /// Envelopes given to streams.
+    /// Envelopes queued for sending to other containers.
     pub(crate) sent: AtomicU64,
     /// Envelopes dropped because of a missing route, a full queue or an invalid sender.
     pub(crate) dropped: AtomicU64,
 }
 
-/// The local links of the members in this process, by group.
+/// The local links (in-process replacements for replication connections) of the members in this process, by group.
 type LocalLinks = BTreeMap<Arc<str>, BTreeMap<MemberId, LocalLink>>;
 
 /// Handle to the transport of one container; clones share the same transport.

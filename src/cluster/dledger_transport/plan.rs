@@ -1,5 +1,8 @@
-//! Pure state of the transport: the location of each member, the dial schedule, and the choice between duplicate
-//! streams.
+//! Pure state of the transport between members (brokers) of DLedger groups: the location of each member, the dial
+//! schedule, and the choice between duplicate streams.
+//!
+//! A stream is the connection between two containers. It carries rosters (the list of members that the sending
+//! container hosts) and envelopes (Raft messages with their group, sender and recipient).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -132,7 +135,8 @@ impl TransportPlan {
         }
     }
 
-    /// Records a new stream to a container. Returns its id, or `None` if the stream should be closed.
+    /// Records a new stream to a container. `dialed` is the address that this side dialed, or `None` for an accepted
+    /// connection. Returns the stream's id, or `None` if the stream should be closed.
     pub(super) fn opened(
         &mut self,
         container: ContainerId,
@@ -222,13 +226,14 @@ impl TransportPlan {
         }
     }
 
-    /// Whether a member here has this one among its peers.
+    /// Returns whether `to` is a member of this process and has `from` among its peers.
     pub(super) fn has_peer(&self, to: &GroupMember, from: MemberId) -> bool {
         to.member != from
             && self.local_members.get(to).is_some_and(|own| own.peers.iter().any(|peer| peer.member == from.0))
     }
 
-    /// Whether an envelope of this sender may come over this stream.
+    /// Returns whether `stream` leads to the container that hosts `from`. Envelopes of `from` are accepted only on that
+    /// stream.
     pub(super) fn is_stream_of(&self, stream: StreamId, from: &GroupMember) -> bool {
         self.stream_of(from) == Some(stream)
     }
@@ -263,7 +268,7 @@ impl TransportPlan {
         self.containers.values().filter(|container| container.roster.0.contains_key(&key)).find_map(|one| one.stream)
     }
 
-    /// Keeps a target for every address of a peer that is neither here nor behind a stream.
+    /// Keeps a dial target for the address of every peer that is neither in this process nor reachable over a stream.
     fn update_dial_targets(&mut self, now: Duration) {
         let mut wanted = BTreeMap::new();
         for (group_member, own) in &self.local_members {
@@ -348,7 +353,7 @@ mod tests {
         GroupMember { group: group.into(), member: MemberId(member) }
     }
 
-    /// `g` has n0 at `a:1`, n1 at `b:1`, n2 at `c:1`.
+    /// Returns the peers of the test group `g`: member 0 at address `a:1`, member 1 at `b:1` and member 2 at `c:1`.
     fn peers() -> Vec<Peer> {
         let peer = |(member, host): (u32, &str)| Peer { member, address: format!("{host}:1") };
         [(0, "a"), (1, "b"), (2, "c")].map(peer).to_vec()
@@ -363,7 +368,7 @@ mod tests {
         )
     }
 
-    /// Returns the plan of container `me`, which hosts member n0.
+    /// Returns the plan of the container with id `me`, which hosts member 0.
     fn plan(me: u128) -> TransportPlan {
         let mut plan = TransportPlan::new(ContainerId(me));
         plan.add_member(group_member("g", 0), peers(), Duration::ZERO);

@@ -1,4 +1,8 @@
-//! One stream between two containers: dialing, and the task that reads and writes it.
+//! One stream (the connection between two containers that share DLedger groups): dialing, and the task that reads and
+//! writes it.
+//!
+//! Each side sends a greeting with its container id, then a roster (the list of group members that it hosts), then
+//! envelopes (Raft messages with their group, sender and recipient).
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +20,7 @@ use crate::protocol::raft::{
     ENVELOPES_MAX, Envelope, EnvelopeError, Frame, GREETING_BYTES, Greeting, Roster, encode_frame, frame_length,
 };
 
-/// How long a container may take to accept a connection, and to greet.
+/// Timeout for connecting to another container, and separately for receiving its greeting.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval at which an idle stream sends an empty frame as a keepalive.
@@ -45,7 +49,7 @@ enum CloseCause {
     Frame(#[from] EnvelopeError),
 }
 
-/// Connects to a member's port and greets.
+/// Connects to a member's port and exchanges greetings. Returns the other container's id and the connection.
 pub(super) async fn dial(address: &str, container_id: ContainerId) -> Result<(ContainerId, Stream), DialError> {
     let connected = tokio::time::timeout(HANDSHAKE_TIMEOUT, Stream::connect(address)).await;
     let failure = |error: io::Error| match error.kind() {
@@ -83,7 +87,7 @@ pub(super) struct PeerConnection {
 }
 
 impl PeerConnection {
-    /// Reads and writes until either ends.
+    /// Reads and writes the stream until either direction ends, then reports the close to the transport actor.
     pub(super) async fn run(self, stream: Stream) {
         let remote = stream.remote();
         let (reader, writer) = stream.into_split();

@@ -1,4 +1,7 @@
-//! Tests of the transport over real sockets, between containers and with raw clients.
+//! Tests of the DLedger transport over real sockets, between containers and with raw clients.
+//!
+//! A stream is the connection between two containers, a roster lists the members that a container hosts, and an
+//! envelope is an addressed Raft message. The tests use a message's term only as a label to recognize it.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -11,7 +14,8 @@ use super::*;
 use crate::env::{IoPool, SystemClock, SystemDisk, SystemEntropy};
 use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting, Incarnation, Roster, Term, encode_frame};
 
-/// Records the events that one member receives, in order.
+/// Records the events that one member receives, in order: `n1 7` is a message with term 7 from member 1, and `n1 gone`
+/// is the notification that member 1 has stopped.
 #[derive(Default)]
 struct RecordingSink(Mutex<Vec<String>>);
 
@@ -196,7 +200,7 @@ async fn replacement_process_reports_its_predecessor_as_stopped() {
     let one = right.join("g", 1, &peers, listeners.remove(1)).await;
     let zero = left.join("g", 0, &peers, listeners.remove(0)).await;
     one.send_until_received(&zero, 1).await;
-    // The port is taken over so fast that it never refuses.
+    // The new process takes over the port so quickly that no connection to it is refused.
     one.tasks.cancel();
     one.tasks.ended().await;
     let again = Container::new();
@@ -226,7 +230,7 @@ async fn member_port_also_accepts_replication_connections() {
     let hello = crate::protocol::ha::GREETING.to_be_bytes();
     check(&mut zero, &hello).await;
     check(&mut zero, &[0, 0, 0, 0, 0, 0, 0, 9]).await;
-    // Byte by byte too.
+    // The connection is also handed off if its first bytes arrive one at a time.
     let mut client = TcpStream::connect(&peers[0].address).await.unwrap();
     for byte in hello {
         client.write_all(&[byte]).await.unwrap();

@@ -1,4 +1,6 @@
-//! The escape bridge of one broker: a mailbox of messages to forward to other masters, and one task per message.
+//! The escape bridge of one broker: a mailbox of messages to forward to other masters, and one task per message. A
+//! message "escapes" when a slave acting as master may not store it and sends it to another master (Java:
+//! `EscapeBridge`).
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,7 +35,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of cached routes; the cache is cleared when it is full.
 const ROUTES_MAX: usize = 1_024;
-/// The master chooses the queue.
+/// The queue id that lets the receiving master choose the queue.
 const ANY_QUEUE: QueueId = QueueId(-1);
 
 /// The services needed to find other masters and send to them.
@@ -214,7 +216,8 @@ impl Bridge {
         }
     }
 
-    /// Queries the NameServers one by one, beginning with those that responded to their last request.
+    /// Fetches a topic's route from the NameServers one by one, beginning with those that responded to their last
+    /// request. `is_own_route` is false when `topic` is the auto-create topic rather than the message's topic.
     async fn fetch_route(&self, topic: &str, is_own_route: bool) -> Result<Vec<Candidate>, String> {
         let mut servers = self.context.registrar.status();
         servers.sort_by_key(|server| server.reachable != Some(true));

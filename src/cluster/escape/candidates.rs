@@ -1,4 +1,5 @@
-//! Selection and ordering of the masters to escape to, and classification of their responses.
+//! Selection and ordering of the masters to which the escape bridge forwards a message, and classification of their
+//! responses.
 
 use crate::protocol::body::route::{QueueData, TopicRouteData};
 use crate::protocol::codes::response;
@@ -47,8 +48,8 @@ pub(crate) fn round_robin(mut candidates: Vec<Candidate>, rotation: usize) -> Ve
 /// The meaning of a send response for the escape bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SendOutcome {
-    /// The message is in that master's commit log. This includes codes 10, 11 and 12 (not yet flushed or replicated),
-    /// because resending would create a duplicate.
+    /// The message is in that master's commit log. This includes FLUSH_DISK_TIMEOUT, SLAVE_NOT_AVAILABLE and
+    /// FLUSH_SLAVE_TIMEOUT (not yet flushed or replicated), because resending would create a duplicate.
     Stored,
     /// Refused, possibly because that master does not have the queue id.
     MaybeInvalidQueue,
@@ -56,8 +57,8 @@ pub(crate) enum SendOutcome {
     Refused,
 }
 
-/// Classifies a send response code. `AbstractSendMessageProcessor.msgCheck` rejects a queue id that is too large with
-/// code 29 (1 before RocketMQ 5), but many other errors use these codes too.
+/// Classifies a send response code. Java's `AbstractSendMessageProcessor.msgCheck` rejects a queue id that is too large
+/// with INVALID_PARAMETER (SYSTEM_ERROR before RocketMQ 5), but many other errors use these codes too.
 pub(crate) fn classify_response(code: i32) -> SendOutcome {
     match code {
         response::SUCCESS

@@ -1,4 +1,4 @@
-//! An escaped message as a producer would send it.
+//! Conversion of a message that the escape bridge forwards to another master into an ordinary producer send request.
 
 use bytes::Bytes;
 
@@ -51,8 +51,9 @@ impl EscapeMessage {
         let retry_topic = topic.strip_prefix(topic_name::DLQ_PREFIX).map(topic_name::retry_topic);
         let is_dead_letter = retry_topic.is_some();
         topic = retry_topic.unwrap_or(topic);
-        // No caller waits for a message that a consumer sent back. Any other message counts as delivered on the
-        // response, which must therefore wait for that master's usual flush and replication.
+        // A message that a consumer sent back (a dead letter or a delayed retry) keeps its `WAIT` property, because no
+        // caller waits for it. Any other message counts as delivered once the master responds. Removing the property
+        // makes that master wait for its usual flush and replication first.
         if !is_dead_letter && *message.topic != *topic_name::SCHEDULE {
             properties::remove(&mut properties, key::WAIT_STORE_MSG_OK);
         }

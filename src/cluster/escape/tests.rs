@@ -1,4 +1,8 @@
-//! Tests of candidate selection and of the send request.
+//! Tests of the escape bridge's choice of masters and of the send request that it builds.
+//!
+//! Queue permissions are bit masks: 2 is write, 4 is read and 6 is both. Response codes 0, 10, 11 and 12 are SUCCESS,
+//! FLUSH_DISK_TIMEOUT, SLAVE_NOT_AVAILABLE and FLUSH_SLAVE_TIMEOUT; 1 and 29 are SYSTEM_ERROR and INVALID_PARAMETER. In
+//! a property string, `\u{1}` ends a name and `\u{2}` ends a value.
 
 use super::candidates::{Candidate, SendOutcome, classify_response, from_route, round_robin};
 use super::message::EscapeMessage;
@@ -103,11 +107,11 @@ fn a_message_is_sent_as_it_would_have_been_stored() {
     let properties = |text| SendRequest { properties: Some(text), ..sent.clone() };
     check(message("T", &[]), sent.clone());
     check(message("T", &[("KEYS", "k"), ("WAIT", "false")]), properties("KEYS\u{1}k\u{2}"));
-    // Its delay is over.
+    // The message's delay has elapsed, so its delay properties are removed.
     let delayed = [("DELAY", "3"), ("REAL_TOPIC", "T"), ("REAL_QID", "2"), ("TIMER_DELAY_SEC", "9")];
     let real = "REAL_TOPIC\u{1}T\u{2}REAL_QID\u{1}2\u{2}";
     check(message("T", &delayed), properties(real));
-    // Its delay is to come.
+    // The message has yet to be delayed, so it goes to its real topic and keeps its delay level.
     let schedule = [("DELAY", "3"), ("REAL_TOPIC", "U"), ("REAL_QID", "5")];
     let text = "DELAY\u{1}3\u{2}REAL_TOPIC\u{1}U\u{2}REAL_QID\u{1}5\u{2}";
     let later = SendRequest { topic: "U", queue_id: QueueId(5), ..properties(text) };

@@ -32,7 +32,7 @@ impl EncodedBody {
     }
 }
 
-/// The request to send.
+/// Builds the request of the given kind.
 pub(super) fn command(kind: CallKind, registration: &Registration, body: &EncodedBody) -> Command {
     match kind {
         CallKind::Register => register(registration, body),
@@ -67,7 +67,8 @@ fn heartbeat(registration: &Registration) -> Command {
     command
 }
 
-/// Builds the query for the members of the broker's group (`BrokerOuterAPI.syncBrokerMemberGroup`).
+/// Builds the query for the members of the broker's group, the brokers that share its broker name (Java:
+/// `BrokerOuterAPI.syncBrokerMemberGroup`).
 fn members(registration: &Registration) -> Command {
     let identity = &registration.identity;
     if uses_legacy_requests(registration) {
@@ -123,7 +124,8 @@ fn not_active_timeout(registration: &Registration) -> Option<i64> {
 
 /// Converts a NameServer's response into an outcome.
 pub(super) fn parse_response(kind: CallKind, registration: &Registration, response: &Command) -> Outcome {
-    // A topic that no member has registered yet.
+    // An old NameServer lists the group as the route of a special topic. If that topic does not exist, no member has
+    // registered yet.
     if kind == CallKind::Members && response.code == response::TOPIC_NOT_EXIST && uses_legacy_requests(registration) {
         return Outcome::Members(Members::default());
     }
@@ -163,7 +165,8 @@ fn master_from_response(response: &Command) -> Option<Upstream> {
     Some(Upstream { address: Some(address), ha_address: non_empty(header.ha_server_address), local_link: None })
 }
 
-/// Parses the members from the response to request 901 or 105, ignoring a group of the same name in another cluster.
+/// Parses the members from the response to GET_BROKER_MEMBER_GROUP or GET_ROUTEINFO_BY_TOPIC, ignoring a group of the
+/// same name in another cluster.
 fn parse_members(registration: &Registration, body: &[u8]) -> Outcome {
     let BrokerIdentity { cluster, name, .. } = &registration.identity;
     let known = if uses_legacy_requests(registration) {

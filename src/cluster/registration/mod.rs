@@ -28,7 +28,7 @@ pub use registrar::Registrar;
 /// The data that a broker registers with the NameServers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Registration {
-    /// Cluster, name and id, as the container knows it; never changes.
+    /// The broker's cluster, name and id as configured in the container. It never changes.
     pub identity: BrokerIdentity,
     /// The broker id to register. For a DLedger member it follows the role and is 0 for the leader.
     pub id: BrokerId,
@@ -38,33 +38,34 @@ pub struct Registration {
     pub ha_address: String,
     /// The broker's zone, for zone-aware routing.
     pub zone: Option<String>,
-    /// Heartbeat and member query settings; present with `enableSlaveActingMaster`.
+    /// Heartbeat and member query settings. Present only with `enableSlaveActingMaster`.
     pub group: Option<Membership>,
-    /// Whether to query the group's members even without `group`, immediately and then every `period`.
+    /// Whether to query the group's members even without `acting_master`, immediately and then every `period`.
     pub queries_members: bool,
     /// `registerNameServerPeriod`, kept between 10 and 60 s.
     pub period: Duration,
     /// `registerBrokerTimeoutMills`: timeout of a request to a NameServer.
     pub timeout: Duration,
-    /// `forceRegister`: register every period. If false, first query whether the NameServer's data version is current
-    /// (322).
+    /// `forceRegister`: register every period. If false, first check with QUERY_DATA_VERSION whether the NameServer's
+    /// topics are current.
     pub force: bool,
     /// All topics with their version.
     pub body: RegisterBrokerBody,
 }
 
-/// How a broker keeps in touch with its group through the NameServers.
+/// Settings of a broker with `enableSlaveActingMaster`: its heartbeats to the NameServers, and its queries for the
+/// members of its group (the brokers that share its broker name).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Membership {
     /// Whether the broker is pre-online, in which case it only queries the group's members.
     pub joining: bool,
     /// `brokerHeartbeatInterval`: interval of heartbeats between registrations.
     pub heartbeat_every: Duration,
-    /// `brokerNotActiveTimeoutMillis`: silence after which NameServers drop it.
+    /// `brokerNotActiveTimeoutMillis`: the time without a heartbeat after which NameServers drop the broker.
     pub not_active_timeout: Duration,
     /// `syncBrokerMemberGroupPeriod`: interval of member queries.
     pub member_period: Duration,
-    /// `compatibleWithOldNameSrv`: only requests that NameServers before 5.0 know too.
+    /// `compatibleWithOldNameSrv`: whether to send only requests that NameServers before 5.0 also support.
     pub old_name_servers: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The I/O half of the registrar: a handle for brokers, one owner task, and one short task per call.
+//! The I/O half of the registrar, which registers the container's brokers with the NameServers: a handle for brokers,
+//! one actor task that owns the `RegistrationPlan`, and one short task per call.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +17,7 @@ use crate::env::{Clock, Env, TaskKind, Tasks};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 use crate::remoting::{Client, Connection, ConnectionId, Request, Service, Transport};
 
-/// Maximum number of events queued for the owner task; senders wait when the queue is full.
+/// Maximum number of events queued for the actor; senders wait when the queue is full.
 const QUEUED_EVENTS_MAX: usize = 1024;
 /// Overall timeout for unregistering from all NameServers.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -198,7 +199,7 @@ struct ClosedConnections {
 }
 
 impl Service for ClosedConnections {
-    /// NameServers send no requests over these connections; dropping a request responds with an error.
+    /// NameServers send no requests over these connections. Dropping a request sends an error response.
     fn request(&self, request: Request) {
         drop(request);
     }

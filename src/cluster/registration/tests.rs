@@ -1,4 +1,7 @@
 //! Scenario tests of the registration plan: each feeds in events and checks the resulting calls.
+//!
+//! Brokers have names such as `a`, and NameServers have names such as `n` and `m`. An event with two names takes the
+//! NameServer first and the broker second. A call is written as its kind, broker and NameServer: `Register a at n`.
 
 use std::time::Duration;
 
@@ -147,7 +150,8 @@ fn members(ids: &[i64]) -> Members {
     Members(ids.iter().map(|id| (BrokerId(*id), format!("h{id}:1"))).collect())
 }
 
-/// Checks the calls sent after each event, and where each broker is registered at the end.
+/// Applies the events in order. `expected` has one list per event, with the calls sent after that event. `registered`
+/// lists the registrations that exist at the end, such as `a at n`.
 fn check(events: impl IntoIterator<Item = Event>, expected: &[&[&str]], registered: &[&str]) {
     let mut scenario = Scenario::new();
     let sent: Vec<_> = events.into_iter().map(|event| scenario.apply(event)).collect();
@@ -454,8 +458,8 @@ fn an_update_is_settled_when_every_name_server_has_it_or_is_known_to_fail() {
     assert!(!plan.is_settled(&identity("a"), next));
 }
 
-/// Registers a slave and applies the given responses, each of which may name a master. Returns the calls sent and the
-/// final master.
+/// Registers a slave and applies the given responses. Each is a tuple of the responding NameServer, the master that it
+/// names (if any), and the seconds to wait afterwards. Returns the calls sent and the final master.
 fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<String>, Option<Upstream>) {
     let mut plan = RegistrationPlan::default();
     let (mut seconds, mut sent) = (100, Vec::new());

@@ -59,8 +59,8 @@ pub struct Broker {
     pub registration: Registration,
     /// `[broker.limits]`.
     pub limits: BrokerLimits,
-    /// The broker's `.conf` file (from `include`, `brokerConfigPaths` or ADD_BROKER), or `None` if it is configured
-    /// entirely in the TOML file.
+    /// Path of the broker's `.conf` file (from `include`, `brokerConfigPaths` or ADD_BROKER), or `None` if the broker
+    /// is configured entirely in the TOML file.
     pub origin: Option<PathBuf>,
     pub(in crate::config) values: Values,
 }
@@ -234,9 +234,9 @@ fn ip_or_unspecified(values: &Values, key: &str) -> IpAddr {
 /// is represented by the unspecified address until it is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Addresses {
-    /// `brokerIP1`: for clients, and the store host of its messages.
+    /// `brokerIP1`: the address for clients. It is also recorded as the store host in each of the broker's messages.
     pub client: IpAddr,
-    /// `brokerIP2`: for slaves.
+    /// `brokerIP2`: the address from which slaves replicate.
     pub ha: IpAddr,
 }
 
@@ -249,9 +249,9 @@ pub struct Topics {
     pub auto_create_group: bool,
     /// `defaultTopicQueueNums`: maximum number of queues of an automatically created topic.
     pub default_queues: u32,
-    /// `clusterTopicEnable`: a topic named after the cluster.
+    /// `clusterTopicEnable`: whether the broker creates a topic named after the cluster.
     pub cluster_topic: bool,
-    /// `brokerTopicEnable`: a topic named after the broker.
+    /// `brokerTopicEnable`: whether the broker creates a topic named after itself.
     pub broker_topic: bool,
     /// `traceTopicEnable`: whether the trace topic is created.
     pub trace_topic: bool,
@@ -276,17 +276,17 @@ impl Topics {
 /// Options for request admission and handling.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requests {
-    /// `brokerPermission`: bits 4 read, 2 write.
+    /// `brokerPermission`: a bit mask in which 4 allows reads and 2 allows writes.
     pub permission: u8,
-    /// `sendThreadPoolQueueCapacity`: sends that may wait in the mailbox.
+    /// `sendThreadPoolQueueCapacity`: maximum number of sends that may wait in the broker's request queue.
     pub send_queue: usize,
-    /// `pullThreadPoolQueueCapacity`: pulls that may wait, held long polls included.
+    /// `pullThreadPoolQueueCapacity`: maximum number of waiting pulls, including suspended long polls.
     pub pull_queue: usize,
     /// `waitTimeMillsInSendQueue`: a send that has waited longer gets a busy response and is not stored.
     pub send_wait: Duration,
     /// `osPageCacheBusyTimeOutMills`: once an append has been in progress for longer, new sends get a busy response.
     pub page_cache_busy: Duration,
-    /// `maxMsgsNumBatch`: messages one query may return.
+    /// `maxMsgsNumBatch`: maximum number of messages that one query by key returns.
     pub query_messages: u32,
     /// `rejectTransactionMessage`.
     pub reject_transaction: bool,
@@ -296,17 +296,17 @@ pub struct Requests {
     pub short_polling: Duration,
     /// `notifyConsumerIdsChangedEnable`.
     pub notify_consumer_ids_changed: bool,
-    /// `slaveReadEnable`: consumers far behind are sent to a slave.
+    /// `slaveReadEnable`: whether consumers that lag far behind are redirected to a slave.
     pub slave_read: bool,
     /// `offsetCheckInSlave`: a slave corrects consumer offsets that are outside its queue's range.
     pub slave_corrects_offsets: bool,
     /// `enablePropertyFilter`: consumers may filter by SQL92 expressions.
     pub property_filter: bool,
-    /// `enableMixedMessageType`: a topic may take messages of several types.
+    /// `enableMixedMessageType`: whether a topic may accept messages of several types.
     pub mixed_topics: bool,
     /// `traceOn`: send responses indicate that the client may trace the message.
     pub trace_on: bool,
-    /// `storeReplyMessageEnable`: replies are stored too.
+    /// `storeReplyMessageEnable`: whether the replies of request-reply messaging are also stored.
     pub store_replies: bool,
     /// `regionId`: returned in send responses.
     pub region_id: String,
@@ -336,7 +336,7 @@ impl Requests {
     }
 }
 
-/// `messageDelayLevel`: level 1 is the first.
+/// `messageDelayLevel`: the delay of each level, starting with level 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelayLevels(pub Vec<Duration>);
 
@@ -371,8 +371,8 @@ pub struct Registration {
     pub heartbeat_timeout: Duration,
 }
 
-/// Number of files that a store keeps open if the process limit allows it. With this value, a container with eight
-/// stores stays below the usual limit of 1024.
+/// Maximum number of files that one store keeps open, if the process's open file limit allows it. With this value, a
+/// container with eight stores stays below the usual limit of 1024.
 pub const STORE_FILES: usize = 96;
 
 /// `[broker.limits]`: one broker's share of the process.

@@ -24,7 +24,7 @@ pub struct Container {
     pub namesrv_addrs: Vec<String>,
     /// `serverChannelMaxIdleTimeSeconds`: a connection without traffic this long is closed.
     pub idle_timeout: Duration,
-    /// `serverWorkerThreads`: worker threads of the one runtime.
+    /// `serverWorkerThreads`: number of worker threads of the tokio runtime that all brokers share.
     pub worker_threads: usize,
     /// `[container.limits]`.
     pub limits: ContainerLimits,
@@ -72,7 +72,7 @@ impl Container {
 pub struct ContainerPorts {
     /// `listenPort`, or 0 if the process was started with a broker's or NameServer's file and so has no admin port.
     pub main: u16,
-    /// `listenPort` - 2.
+    /// The fast (VIP) port, `listenPort` - 2.
     pub fast: u16,
 }
 
@@ -84,10 +84,10 @@ impl ContainerPorts {
     }
 }
 
-/// `[container.limits]`: bounds of the whole process.
+/// `[container.limits]`: resource limits of the whole process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerLimits {
-    /// Open connections on all ports together.
+    /// Maximum number of open connections across all ports.
     pub connections: usize,
     /// Maximum total size of in-flight requests across all brokers.
     pub inbound_bytes: usize,
@@ -98,22 +98,22 @@ pub struct ContainerLimits {
     pub outbound_bytes: usize,
     /// Threads of the shared pool for blocking disk work.
     pub io_threads: usize,
-    /// Frames that may wait for a slow reader on one connection.
+    /// Maximum number of unsent frames that may be queued on one connection whose peer reads slowly.
     pub outbox_frames: usize,
 }
 
-/// `[container.log]`: a file for the log.
+/// `[container.log]`: the log file and its rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFile {
     /// `file`.
     pub path: PathBuf,
-    /// `size`: bytes of one file.
+    /// `size`: maximum size of one file in bytes.
     pub size: u64,
     /// `files`: number of files to keep, including the current one.
     pub files: usize,
 }
 
-/// `[http]`: the one endpoint for /metrics, /livez, /readyz and /brokers.
+/// `[http]`: the process's HTTP endpoint, which serves /metrics, /livez, /readyz and /brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
     /// `listen`.
@@ -133,19 +133,20 @@ impl Http {
 pub struct Controller {
     /// `controllerDLegerGroup`.
     pub group: String,
-    /// The number in `controllerDLegerSelfId`: 0 for `n0`.
+    /// This Controller's member number, which is the number in `controllerDLegerSelfId`: 0 for `n0`.
     pub me: u32,
     /// `controllerDLegerPeers`, including this Controller.
     pub peers: Vec<Peer>,
     /// `bindAddress`; defaults to the container's.
     pub bind: IpAddr,
-    /// `controllerStorePath`.
+    /// `controllerStorePath`: directory for the Controller's state.
     pub store: PathBuf,
-    /// `configStorePath`.
+    /// `configStorePath`: the properties file to which configuration changes made at run time are written.
     pub(crate) changes_file: Option<PathBuf>,
-    /// `enableElectUncleanMaster`.
+    /// `enableElectUncleanMaster`: whether a replica outside the SyncStateSet may be elected if no replica in it is
+    /// alive.
     pub elects_unclean: bool,
-    /// `notifyBrokerRoleChanged`.
+    /// `notifyBrokerRoleChanged`: whether Java brokers are notified of a new master immediately.
     pub notifies: bool,
     /// `controllerHeartBeatTimeoutMills`: applies to brokers that do not report their own timeout.
     pub heartbeat_timeout: Duration,
@@ -233,7 +234,7 @@ pub struct Namesrv {
     pub notify_min_broker_id_changed: bool,
     /// `scanNotActiveBrokerInterval`.
     pub scan_interval: Duration,
-    /// `returnOrderTopicConfigToBroker`: registration responses include the configuration of ordered topics.
+    /// `returnOrderTopicConfigToBroker`: whether registration responses include the configuration of ordered topics.
     pub return_order_topics: bool,
     /// `orderMessageEnable`: routes carry the order configuration of a topic.
     pub order_message: bool,
@@ -277,55 +278,59 @@ pub struct Proxy {
     pub grpc_port: u16,
     /// `remotingListenPort`.
     pub remoting_port: u16,
-    /// `remotingAccessAddr`.
+    /// `remotingAccessAddr`: the address advertised in routes to remoting clients.
     pub remoting_access: String,
     /// `enableRemotingLocalProxyGrpc`.
     pub grpc_on_remoting_port: bool,
     /// `tls.mode`.
     pub tls_mode: TlsMode,
-    /// `tlsTestModeEnable`.
+    /// `tlsTestModeEnable`: whether the Proxy creates a self-signed certificate instead of reading one.
     pub is_self_signed: bool,
     /// `tlsCertPath`.
     pub certificate_file: PathBuf,
     /// `tlsKeyPath`.
     pub key_file: PathBuf,
-    /// `tlsCertWatchIntervalMs`.
+    /// `tlsCertWatchIntervalMs`: how often the certificate and key files are reloaded.
     pub certificate_interval: Duration,
     /// `rocketMQClusterName`.
     pub cluster: String,
-    /// `grpc.advertised_address`.
+    /// `grpc.advertised_address`: the `host:port` advertised in routes to gRPC clients.
     pub advertised: String,
-    /// `useEndpointPortFromRequest`.
+    /// `useEndpointPortFromRequest`: whether routes advertise the port that the client used instead of
+    /// `grpcServerPort`.
     pub repeats_port: bool,
-    /// `topics.auto_create`.
+    /// `topics.auto_create`: whether the Proxy creates an unknown topic that a gRPC client requests.
     pub creates_topics: bool,
-    /// `topics.broker_absence_timeout`.
+    /// `topics.broker_absence_timeout`: how long a broker may lack a writable master before sends to its message groups
+    /// and lite topics are routed to other queues.
     pub broker_absence: Duration,
     /// `enableTopicMessageTypeCheck`.
     pub checks_message_type: bool,
     /// `enableMessageBodyEmptyCheck`.
     pub refuses_empty_body: bool,
-    /// `maxMessageSize`.
+    /// `maxMessageSize`: maximum size of a message body.
     pub body_bytes: usize,
-    /// `maxUserPropertySize`.
+    /// `maxUserPropertySize`: maximum combined size of a message's properties, tag and keys.
     pub property_bytes: usize,
-    /// `userPropertyMaxNum`.
+    /// `userPropertyMaxNum`: maximum number of properties of a message.
     pub property_count: usize,
-    /// `maxMessageGroupSize`.
+    /// `maxMessageGroupSize`: length limit of a message group name.
     pub message_group_bytes: usize,
-    /// `maxLiteTopicSize`.
+    /// `maxLiteTopicSize`: maximum length of a lite topic name.
     pub lite_topic_bytes: usize,
-    /// `maxLiteRenewNumPerChannel`.
+    /// `maxLiteRenewNumPerChannel`: number of unacknowledged messages above which delivery to a lite push consumer
+    /// pauses.
     pub lite_unacknowledged: usize,
     /// `maxDelayTimeMills`.
     pub delay_max: Duration,
     /// `messageDelayLevel`, or `None` unless `useDelayLevel` is set.
     pub delay_levels: Option<DelayLevels>,
-    /// `maxTransactionRecoverySecond`.
+    /// `maxTransactionRecoverySecond`: maximum delay that a producer may request before a transaction's first
+    /// check-back.
     pub recovery_max: Duration,
-    /// `defaultInvisibleTimeMills`.
+    /// `defaultInvisibleTimeMills`: how long a push consumer's message stays invisible unless the Proxy renews it.
     pub lease_time: Duration,
-    /// `renewMaxTimeMillis`.
+    /// `renewMaxTimeMillis`: maximum total time for which the Proxy renews a push consumer's message.
     pub renew_max: Duration,
     /// `minInvisibleTimeMillsForRecv`.
     pub invisible_min: Duration,
@@ -345,21 +350,21 @@ pub struct Proxy {
     pub backoff_max: Duration,
     /// `grpcClientProducerBackoffMultiplier`.
     pub backoff_multiplier: u16,
-    /// `channelExpiredTimeout`.
+    /// `channelExpiredTimeout`: time without a call after which the session of a gRPC client expires.
     pub session_timeout: Duration,
     /// `grpcClientIdleTimeMills`.
     pub connection_idle: Duration,
-    /// `grpcMaxInboundMessageSize`.
+    /// `grpcMaxInboundMessageSize`: maximum size of a send request.
     pub send_bytes: usize,
     /// `grpcMaxConcurrentCallsPerConnection`.
     pub calls_per_connection: u32,
     /// `limits.sessions`.
     pub sessions_max: usize,
-    /// `limits.long_polls`.
+    /// `limits.long_polls`: maximum number of waiting long polls across all clients.
     pub long_polls: usize,
-    /// `limits.request_bytes`.
+    /// `limits.request_bytes`: maximum total size of in-flight gRPC requests.
     pub request_bytes: usize,
-    /// `limits.response_bytes`.
+    /// `limits.response_bytes`: maximum total size of unsent gRPC responses.
     pub response_bytes: usize,
     pub(in crate::config) values: Values,
 }

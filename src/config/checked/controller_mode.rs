@@ -13,13 +13,14 @@ pub struct ControllerMode {
     pub controllers: Vec<String>,
     /// `controllerHeartBeatTimeoutMills`.
     pub heartbeat_timeout: Duration,
-    /// `syncBrokerMetadataPeriod`.
+    /// `syncBrokerMetadataPeriod`: maximum interval between queries to the Controller for the current master.
     pub metadata_period: Duration,
-    /// `allAckInSyncStateSet`.
+    /// `allAckInSyncStateSet`: whether a send is acknowledged only when the whole SyncStateSet has the message.
     pub all_ack: bool,
-    /// `haMaxTimeSlaveNotCatchup`.
+    /// `haMaxTimeSlaveNotCatchup`: the maximum time for which a slave may lag before it is removed from the
+    /// SyncStateSet.
     pub slave_patience: Duration,
-    /// `asyncLearner`.
+    /// `asyncLearner`: whether the broker replicates without joining the SyncStateSet, and so is never elected.
     pub is_learner: bool,
     /// `brokerElectionPriority`.
     pub election_priority: i32,

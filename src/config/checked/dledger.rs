@@ -9,7 +9,8 @@ use crate::config::values::Values;
 pub struct Dledger {
     /// `dLegerGroup`, the brokerName unless given.
     pub group: String,
-    /// The number in `dLegerSelfId`: 0 for `n0`. In Java, a follower's broker id is this number plus one.
+    /// This broker's member number, which is the number in `dLegerSelfId`: 0 for `n0`. In Java, a follower's broker id
+    /// is this number plus one.
     pub me: u32,
     /// `dLegerPeers`, sorted by member number. It includes this broker, the other voters and the learners.
     pub peers: Vec<Peer>,
@@ -19,9 +20,9 @@ pub struct Dledger {
     pub learners: Vec<u32>,
     /// `raft.heartbeat_millis`.
     pub heartbeat: Duration,
-    /// Shorter bound of `raft.election_timeout_millis`.
+    /// Lower bound of `raft.election_timeout_millis`.
     pub election_min: Duration,
-    /// Longer bound of `raft.election_timeout_millis`, at least the shorter one.
+    /// Upper bound of `raft.election_timeout_millis`. It is at least `election_min`.
     pub election_max: Duration,
 }
 
@@ -80,7 +81,7 @@ impl Dledger {
         self.peers.iter().find(|peer| peer.member == member)
     }
 
-    /// The members with a vote.
+    /// Returns the member numbers of all peers that are not learners.
     pub fn voters(&self) -> impl Iterator<Item = u32> {
         self.peers.iter().map(|peer| peer.member).filter(|member| !self.learners.contains(member))
     }

@@ -14,11 +14,11 @@ pub struct Lite {
     pub topics_max: usize,
     /// `maxLiteSubscriptionCount`.
     pub subscriptions_max: usize,
-    /// `liteSubscriptionCheckTimeoutMills`.
+    /// `liteSubscriptionCheckTimeoutMills`: time of inactivity after which a client loses its lite topic subscriptions.
     pub silence_millis: i64,
-    /// `liteTtlCheckInterval`.
+    /// `liteTtlCheckInterval`: interval between checks for expired lite topics.
     pub sweep_millis: i64,
-    /// `minLiteTTl`.
+    /// `minLiteTTl`: minimum time to live of a lite topic, counted from its last message and from the broker's start.
     pub life_millis_min: i64,
 }
 

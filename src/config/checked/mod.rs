@@ -47,7 +47,7 @@ pub struct Config {
     pub proxy: Option<Proxy>,
     /// `[controller]`, or `None` if the table is absent and `enableControllerInNamesrv` is not set.
     pub controller: Option<Controller>,
-    /// `[[broker]]` in the order of the file, then `brokerConfigPaths`.
+    /// The brokers: first the `[[broker]]` tables in file order, then the files in `brokerConfigPaths`.
     pub brokers: Vec<Broker>,
     /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.
     pub(in crate::config) declarations: BrokerDeclarations,

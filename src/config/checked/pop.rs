@@ -8,17 +8,21 @@ use crate::config::values::Values;
 pub struct Pop {
     /// Whether `defaultMessageRequestMode` is POP.
     pub is_default_mode: bool,
-    /// `defaultPopShareQueueNum`.
+    /// `defaultPopShareQueueNum`: number of other consumers whose queues a consumer also pops. Below 1, it pops all
+    /// queues.
     pub default_sharing: i32,
-    /// `serverLoadBalancerEnable`.
+    /// `serverLoadBalancerEnable`: whether the broker distributes queues among consumers instead of giving each all
+    /// queues.
     pub balances_load: bool,
-    /// `popPollingSize`.
+    /// `popPollingSize`: maximum number of one group's long polls that wait on one queue, or on a whole topic.
     pub polls_per_queue: usize,
-    /// `maxPopPollingSize`.
+    /// `maxPopPollingSize`: maximum total number of waiting long polls.
     pub polls_in_all: usize,
-    /// `initPopOffsetByCheckMsgInMem`.
+    /// `initPopOffsetByCheckMsgInMem`: whether a new group starts at a queue's first message if that message is still
+    /// recent.
     pub begins_with_recent: bool,
-    /// `enablePopMessageThreshold`.
+    /// `enablePopMessageThreshold`: whether delivery from a queue pauses above `in_flight_threshold` unacknowledged
+    /// messages.
     pub limits_in_flight: bool,
     /// `popInflightMessageThreshold`.
     pub in_flight_threshold: usize,
@@ -28,13 +32,15 @@ pub struct Pop {
     pub reads_retry_v1: bool,
     /// `useSeparateRetryQueue`.
     pub separate_retry_queues: bool,
-    /// `popResponseReturnActualRetryTopic`.
+    /// `popResponseReturnActualRetryTopic`: whether redelivered messages are returned under the name of their retry
+    /// topic.
     pub names_retry_topic: bool,
-    /// `popFromRetryProbability`.
+    /// `popFromRetryProbability`: percentage of POP requests that read the retry topic first.
     pub retries_first_percent: usize,
-    /// `popFromRetryProbabilityForPriority`.
+    /// `popFromRetryProbabilityForPriority`: percentage of POP requests for a priority topic that read the retry topic
+    /// first.
     pub priority_retries_first_percent: usize,
-    /// `priorityOrderAsc`.
+    /// `priorityOrderAsc`: whether a greater number means a higher priority.
     pub priority_ascends: bool,
 }
 

@@ -11,7 +11,7 @@ pub struct Replication {
     pub master_ha_address: Option<String>,
     /// `haSendHeartbeatInterval`: idle time on a connection after which a heartbeat is sent.
     pub heartbeat: Duration,
-    /// `haHousekeepingInterval`: a connection that was silent this long is closed.
+    /// `haHousekeepingInterval`: idle time after which a replication connection is closed.
     pub housekeeping: Duration,
     /// `haTransferBatchSize`: maximum number of commit log bytes in one frame.
     pub batch_bytes: usize,
@@ -23,11 +23,12 @@ pub struct Replication {
     pub slave_timeout: Duration,
     /// `inSyncReplicas`: number of replicas that a SYNC_MASTER waits for, including itself.
     pub in_sync: u32,
-    /// `minInSyncReplicas`, at most `in_sync`.
+    /// `minInSyncReplicas`: the lower bound for `auto_in_sync` and, in Controller mode, the minimum SyncStateSet size.
+    /// It is at most `in_sync`.
     pub min_in_sync: u32,
     /// `totalReplicas`, at least `in_sync`.
     pub total: u32,
-    /// `enableAutoInSyncReplicas`.
+    /// `enableAutoInSyncReplicas`: whether the master waits for fewer replicas when fewer slaves are in sync.
     pub auto_in_sync: bool,
 }
 

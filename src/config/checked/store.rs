@@ -11,7 +11,7 @@ const CONSUME_QUEUE_ENTRY_BYTES: u64 = 20;
 /// Options of one broker's message store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// `storePathRootDir`: everything but the commit log lives under it.
+    /// `storePathRootDir`: the directory for all store files, except a commit log that is configured elsewhere.
     pub root: PathBuf,
     /// `storePathCommitLog`, `<root>/commitlog` unless given.
     pub commit_log: PathBuf,
@@ -31,7 +31,8 @@ pub struct StoreOptions {
     pub index: KeyIndex,
     /// Size limits of one pull.
     pub transfer: Transfer,
-    /// `enableLmq`: consumer offsets are kept in `lmqConsumerOffset.json`, as Java does in this mode.
+    /// `enableLmq`: whether consumer offsets are kept in `lmqConsumerOffset.json`, as Java does with light message
+    /// queues (LMQ).
     pub lmq: bool,
 }
 
@@ -66,8 +67,8 @@ impl StoreOptions {
         self.root.join("deletedTopics")
     }
 
-    /// `<root>/queueEnds`: max offsets of queues whose messages have all expired, either on this broker or before this
-    /// replica's commit log began.
+    /// `<root>/queueEnds`: records the max offsets of queues that have no messages in this store. Their messages either
+    /// expired here, or precede the start of this replica's commit log.
     #[must_use]
     pub fn queue_ends(&self) -> PathBuf {
         self.root.join("queueEnds")
@@ -79,7 +80,7 @@ impl StoreOptions {
         self.root.join("lostMessages")
     }
 
-    /// `<root>/reserve`: reserved space that lets the broker start on a full disk.
+    /// `<root>/reserve`: a file that reserves disk space, so that the broker can still start on a full disk.
     #[must_use]
     pub fn reserve(&self) -> PathBuf {
         self.root.join("reserve")
@@ -98,7 +99,8 @@ impl StoreOptions {
         self.root.join("slaves")
     }
 
-    /// `<root>/give-way`: a marker that an operator creates to make this broker resync from another replica.
+    /// `<root>/give-way`: the resync marker. An operator creates this file to make the broker discard its commit log
+    /// and replicate it again from another replica.
     #[must_use]
     pub fn resync_marker(&self) -> PathBuf {
         self.root.join("give-way")
@@ -177,9 +179,9 @@ pub struct Flush {
     pub commit_log_least_pages: u32,
     /// `flushCommitLogThoroughInterval`: everything is flushed this often.
     pub commit_log_thorough_interval: Duration,
-    /// `flushIntervalConsumeQueue`.
+    /// `flushIntervalConsumeQueue`. It has no effect in mqcontainer.
     pub consume_queue_interval: Duration,
-    /// `flushConsumeQueueLeastPages`, in pages of 4 KiB.
+    /// `flushConsumeQueueLeastPages`, in pages of 4 KiB. It has no effect in mqcontainer.
     pub consume_queue_least_pages: u32,
     /// `flushConsumeQueueThoroughInterval`.
     pub consume_queue_thorough_interval: Duration,
@@ -212,13 +214,14 @@ pub struct Retention {
     pub delete_when: Vec<u8>,
     /// `fileReservedTime`: a file expires this long after its last write.
     pub file_reserved: Duration,
-    /// `deleteFileBatchMax`: files deleted in one round.
+    /// `deleteFileBatchMax`: maximum number of files deleted in one cleanup round.
     pub delete_file_batch_max: u32,
-    /// `deleteCommitLogFilesInterval`: pause between two files of a round.
+    /// `deleteCommitLogFilesInterval`: Java's pause between two deletions. It has no effect in mqcontainer.
     pub delete_pause: Duration,
-    /// `cleanResourceInterval`: pause between two rounds.
+    /// `cleanResourceInterval`: interval between cleanup rounds.
     pub clean_interval: Duration,
-    /// `destroyMapedFileIntervalForcibly`: a reader may keep a deleted file this long.
+    /// `destroyMapedFileIntervalForcibly`: how long Java lets a reader keep a deleted file. It has no effect in
+    /// mqcontainer.
     pub destroy_forcibly_after: Duration,
     /// `diskMaxUsedSpaceRatio`: disk usage in percent above which expired files are deleted at any hour.
     pub disk_max_used_percent: u8,
@@ -252,7 +255,8 @@ impl Retention {
 pub struct KeyIndex {
     /// `messageIndexEnable`.
     pub enabled: bool,
-    /// `messageIndexSafe`: recovery does not trust index files newer than the checkpoint.
+    /// `messageIndexSafe`. It has no effect in mqcontainer, where recovery always rebuilds the part of the index that a
+    /// crash may have corrupted.
     pub safe: bool,
     /// `maxHashSlotNum`: number of hash slots in one index file.
     pub hash_slots: u32,

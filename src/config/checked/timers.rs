@@ -10,21 +10,21 @@ use crate::config::values::Values;
 pub struct Timers {
     /// `timerWheelEnable`.
     pub enabled: bool,
-    /// `timerPrecisionMs`: the length of a slot.
+    /// `timerPrecisionMs`: the time span that one slot of the timer wheel covers.
     pub precision_millis: i64,
     /// `timerMaxDelaySec`.
     pub delay_max_millis: i64,
-    /// `timerCongestNumEachSlot`.
+    /// `timerCongestNumEachSlot`: number of messages in one slot above which further ones for that slot are rejected.
     pub slot_max: i32,
     /// `timerFlushIntervalMs`.
     pub flush_interval: Duration,
     /// `mappedFileSizeTimerLog`.
     pub log_file_bytes: i64,
-    /// `recallMessageEnable`.
+    /// `recallMessageEnable`: whether producers may recall (cancel) timer messages.
     pub recall: bool,
     /// `allowRecallWhenBrokerNotWriteable`.
     pub recall_when_read_only: bool,
-    /// `appendTopicForTimerDeleteKey`.
+    /// `appendTopicForTimerDeleteKey`: whether the key that identifies a recalled message includes its topic.
     pub topic_in_recall_key: bool,
 }
 

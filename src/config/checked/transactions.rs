@@ -6,11 +6,11 @@ use crate::config::values::Values;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Transactions {
-    /// `transactionTimeOut`.
+    /// `transactionTimeOut`: how long a transaction must be open before its first check-back.
     pub timeout_millis: i64,
     /// `transactionCheckInterval`.
     pub check_interval_millis: i64,
-    /// `transactionCheckMax`.
+    /// `transactionCheckMax`: number of check-backs after which a transaction is abandoned.
     pub checks_max: i32,
 }
 

@@ -1,4 +1,4 @@
-//! Keys of brokers under a Controller (Java: `BrokerConfig`, `MessageStoreConfig`).
+//! Keys of brokers in Controller mode (Java: `BrokerConfig`, `MessageStoreConfig`).
 
 use super::{Key, Kind, int, millis};
 

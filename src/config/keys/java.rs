@@ -72,7 +72,7 @@ pub(super) fn names(section: Section) -> impl Iterator<Item = &'static str> {
     lists.iter().flat_map(|list| list.split_ascii_whitespace())
 }
 
-/// Names that `BrokerContainerStartup` and `BrokerStartup` read from the properties themselves.
+/// Keys that Java's `BrokerContainerStartup` and `BrokerStartup` read directly from the properties, without a setter.
 const READ_FROM_PROPERTIES: &str = "
     bindAddress rmqAddressServerDomain rmqAddressServerSubGroup
 ";

@@ -1,5 +1,8 @@
-//! The table of all configuration keys. Defaults, `mqcontainer check`, `container.toml` and
-//! docs/reference/configuration.md follow it.
+//! The table of all configuration keys. It is the source of the defaults, of the validation in `mqcontainer check` and
+//! of docs/reference/configuration.md. A test checks `container.toml` against it.
+//!
+//! In this table, an "idle" key is a Java key that is accepted but has no effect, and a "refused" key is one for which
+//! only Java's default value is accepted.
 
 mod broker;
 mod container;
@@ -79,7 +82,8 @@ impl Section {
         tables.iter().copied().flatten()
     }
 
-    /// The keys that are refused unless they have one value, because ignoring them would lose or expose messages.
+    /// Returns the keys for which only one value is accepted, because ignoring any other value would lose or expose
+    /// messages.
     #[must_use]
     pub fn refused(self) -> &'static [Refused] {
         match self {
@@ -199,7 +203,7 @@ pub struct Key {
     pub doc: &'static str,
     /// Whether an out-of-range number is clamped to the nearest bound, as in Java.
     pub clamped: bool,
-    /// The reason that the key has no effect, if Java uses it and mqcontainer does not.
+    /// Set if the key has no effect in mqcontainer although Java uses it. The text gives the reason.
     pub idle: Option<&'static str>,
 }
 
@@ -265,14 +269,14 @@ pub enum Kind {
         /// Maximum value.
         max: i64,
     },
-    /// Bytes, a number or "1GiB".
+    /// A size, written as a number of bytes or with a unit, such as "1GiB".
     Bytes {
         /// Minimum size in bytes.
         min: i64,
         /// Maximum size in bytes.
         max: i64,
     },
-    /// A time, a number of `unit`s or "72h".
+    /// A duration, written as a number of `unit`s or with a suffix, such as "72h".
     Time {
         /// The unit of a number without a suffix.
         unit: TimeUnit,
@@ -283,11 +287,11 @@ pub enum Kind {
     },
     /// One of these words.
     Words(&'static [&'static str]),
-    /// The name of a cluster or broker: letters, digits and `_-.|%`, at most 127.
+    /// The name of a cluster or broker: at most 127 letters, digits and characters from `_-.|%`.
     Name,
     /// Any text.
     Text,
-    /// A path; relative ones start at the working directory.
+    /// A path. A relative path is resolved against the working directory.
     Path,
     /// An IP address.
     Ip,
@@ -307,7 +311,7 @@ pub enum Kind {
     Member,
     /// Several member ids, as a list or as one string separated by `;`.
     Members,
-    /// Two times in milliseconds, the shorter first, a list or one text separated by `;`.
+    /// A range of two durations in milliseconds, the shorter first, as a list or as one string separated by `;`.
     Span {
         /// Minimum for both times.
         min: i64,
@@ -357,7 +361,7 @@ impl Kind {
 }
 
 const PORT: Kind = Kind::Int { min: 1, max: 65535 };
-/// A main port. The range leaves room for the fast port at `listenPort` - 2.
+/// The range of `listenPort`. It leaves room for the fast (VIP) port at `listenPort` - 2.
 const MAIN_PORT: Kind = Kind::Int { min: 3, max: 65534 };
 const I32_MAX: i64 = i32::MAX as i64;
 

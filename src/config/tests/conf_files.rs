@@ -167,7 +167,8 @@ fn a_stock_file_keeps_java_defaults_under_the_built_in_configuration() {
         (stock.store.root.to_str(), stock.client_endpoint().as_str()),
         (Some("/home/mq/store"), "10.0.0.7:30911")
     );
-    // The same holds when the broker is added to a running container, which warns that remote clients cannot reach it.
+    // The file also keeps Java's defaults when its broker is added to a running container. The container then warns
+    // that remote clients cannot reach the broker.
     let (added, warnings) = config.broker_from_conf(Path::new("stock.conf"), &host_env).expect("a valid configuration");
     assert_eq!((&added.store.root, added.addresses), (&stock.store.root, stock.addresses));
     assert_eq!(warnings.0.iter().map(|warning| warning.key.as_str()).collect::<Vec<_>>(), ["brokerIP1"]);

@@ -25,7 +25,9 @@ regionId = \"own\"
     }
 }
 
-/// Applies an update and compares the error, or the changes formatted as `key from -> to (file)`.
+/// Applies an update and compares the error or the changes. A change is formatted as `key old -> new (file)`, where
+/// `file` is the file to which it is written. "until the end" in its place means that the change lasts only until the
+/// process exits.
 fn check(broker: &Broker, text: &str, expected: Result<&[&str], &str>) {
     let show = |change: &Change| {
         let file = change.file.as_ref().map_or("until the end".into(), |file| file.display().to_string());

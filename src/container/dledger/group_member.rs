@@ -18,21 +18,22 @@ use crate::replication::link::tcp::Listener;
 use super::peers;
 use crate::cluster::dledger_transport::{DledgerTransport, GroupMember, HandoffSender, MemberSink, handoff};
 
-/// The additional state that a broker's lifecycle task holds for a member of a DLedger group.
+/// The additional state that the task that runs a broker (its lifecycle task) holds if the broker is a DLedger member.
 pub(crate) struct DledgerMember {
     transport: DledgerTransport,
     group_member: GroupMember,
     /// The member's DLedger port and the channel that forwards replication connections to the broker. `register` takes
     /// both.
     port: Option<(TcpListener, HandoffSender)>,
-    /// Publishes to the broker the links to the other members that run in this process.
+    /// Sends the broker its in-process replication links to the other members that run in this container.
     local_links: watch::Sender<LocalLinks>,
     peers: Vec<Peer>,
 }
 
 impl DledgerMember {
-    /// Prepares a broker's membership before it starts. Returns the source of its replication connections, its links to
-    /// local members, and the membership, which is `None` without DLedger.
+    /// Prepares a broker's membership before the broker starts. Returns the source of its incoming replication
+    /// connections, its replication links to members in this process, and the membership. The membership is `None`
+    /// without DLedger.
     pub(crate) fn prepare(
         transport: &DledgerTransport,
         config: &config::Broker,

@@ -83,8 +83,8 @@ fn format_peers(peers: &[Peer]) -> String {
     peers.iter().map(|peer| format!("{}-{}", MemberId(peer.member), peer.address)).collect::<Vec<_>>().join(";")
 }
 
-/// Returns the properties that add the group members that are missing from the configuration but have a saved address.
-/// Returns `None` if there are no such members.
+/// Returns properties text that extends `dLegerPeers` and `raft.learners` with the group's members that are missing
+/// from the configuration but have a saved address. Returns `None` if there are no such members.
 fn missing_peer_properties(file: &Dledger, group: &Membership, saved_peers: &[Peer]) -> Option<String> {
     let is_missing = |peer: &&Peer| group.contains(MemberId(peer.member)) && file.peer(peer.member).is_none();
     let missing: Vec<Peer> = saved_peers.iter().filter(is_missing).cloned().collect();

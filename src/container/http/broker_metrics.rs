@@ -1,4 +1,7 @@
-//! Conversion of a broker's snapshot to metrics, with the names that a Java 5.5.0 broker exports.
+//! Conversion of a broker's metrics snapshot to series, with the names that a Java 5.5.0 broker exports.
+//!
+//! A `Source` is a callback that adds samples to the `/metrics` response. The `owner` of a sample is the set of labels
+//! that identifies its broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The container's HTTP endpoint: `/livez`, `/readyz`, `/brokers` and `/metrics`. The server itself is `observe::http`.
 //!
-//! `reference` lists and documents the paths, and `routes` responds to them. `scrape` collects the metrics of the
+//! `reference` lists and documents the paths, and `routes` handles the requests. `scrape` collects the metrics of the
 //! process and of every broker, and `broker_metrics` converts a broker's snapshot to series with the Java broker's
 //! names (Java: `BrokerMetricsManager`).
 //!

@@ -1,4 +1,4 @@
-//! The table of HTTP routes. The router, the index page and docs/reference/http.md all follow it.
+//! The table of HTTP routes. The router, the index page and docs/reference/http.md are all derived from it.
 
 use crate::container::Container;
 

@@ -1,4 +1,8 @@
 //! Collection of metrics for `/metrics`: takes a snapshot of every broker and combines them with the process's metrics.
+//!
+//! Process-wide metrics go into a long-lived recorder. All others are added by a `Source`, a callback that runs while
+//! the response is rendered. The `owner` of a sample is the set of labels that identifies its broker or port. A lane is
+//! a class of requests with its own admission limits: send, fetch or control.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -93,7 +97,8 @@ impl Scraper {
             }
             let serves = broker.state.is_ready() && !broker.state.hangs(now);
             let is_up = serves && snapshot.as_ref().is_none_or(|snapshot| snapshot.is_up);
-            // A serving broker without a snapshot yet may be a slave, so omit the writable gauge for it.
+            // Until a serving broker has provided a snapshot, it is unknown whether it accepts messages, so the
+            // writable gauge is omitted.
             let takes_messages =
                 if serves { snapshot.as_ref().map(|snapshot| snapshot.accepts_messages) } else { Some(false) };
             sources.push(Box::new(move |out| {
@@ -160,8 +165,8 @@ impl Scraper {
         Box::new(move |out| ports.iter().for_each(|(owner, name, counters)| add_port(out, owner, name, counters)))
     }
 
-    /// Returns the metrics for each NameServer. They bypass the recorder, because the list of NameServers can change
-    /// between scrapes.
+    /// Returns the metrics for each NameServer. They bypass the long-lived recorder, which cannot remove a series,
+    /// because the list of NameServers can change between scrapes.
     fn name_server_metrics(&self) -> Source {
         let servers = self.registrar.status();
         Box::new(move |out| {

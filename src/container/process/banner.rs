@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::container::supervisor::status::{BrokerStatus, State};
 
 /// Formats the banner: the addresses of all brokers and services, and the reason for each broker that is not ready.
+/// `startup_duration` is the time that the container took to start.
 pub(crate) fn text(
     config: &Config,
     brokers: &[BrokerStatus],
@@ -64,8 +65,8 @@ pub(crate) fn text(
     out
 }
 
-/// Returns the text of the ROLE column: the elected role with its epoch or term in Controller or DLedger mode,
-/// otherwise the configured role.
+/// Returns the text of the ROLE column. In Controller mode it is the elected role and the epoch, in a DLedger group the
+/// Raft role and the term, and otherwise the configured role.
 fn role(broker: &BrokerStatus) -> String {
     if let Some(replica) = broker.replica() {
         return format!("{} epoch {}", broker.role_now(), replica.epoch);

@@ -1,4 +1,5 @@
-//! Access to the host machine: the properties that the configuration needs, and the production `Env`.
+//! Access to the host machine: the files and properties that configuration loading needs (`outside`), and the
+//! production `Env` with the real clock, disk and randomness (`environment`).
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
@@ -10,7 +11,8 @@ use crate::env::{Disk, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Task
 /// Maximum number of jobs, across all brokers, that may wait for a thread of the I/O pool.
 const POOL_QUEUE_MAX: usize = 4_096;
 
-/// Returns the host's files, environment variables and properties for loading a configuration.
+/// Returns access to what lies outside the process and is needed to load a configuration: the host's files, environment
+/// variables, IP address and processor count.
 #[must_use]
 pub fn outside() -> HostEnv {
     HostEnv {

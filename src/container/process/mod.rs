@@ -26,7 +26,8 @@ use crate::observe::logs;
 
 use super::{Container, StartError, State};
 
-/// The way a process ended, as returned by [`run`].
+/// The way a process ended, as returned by [`run`]. Unlike `Outcome`, it does not distinguish a forced exit from
+/// unsaved data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// The shutdown was graceful, and all data is on disk.
@@ -37,7 +38,7 @@ pub enum Exit {
     Forced,
 }
 
-/// The way a process ended, as returned by `run_to_end`.
+/// The way a process ended, as returned by `run_to_end`. Unlike `Exit`, it reports unsaved data separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
@@ -178,8 +179,8 @@ struct Signals {
     quit: Signal,
 }
 
-/// Signals within this interval count as one stop request. `timeout`, a terminal and `cargo run` signal both a process
-/// and its group.
+/// Signals within this interval count as one stop request. One request can arrive twice, because `timeout`, a terminal
+/// and `cargo run` signal both the process and its process group.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(500);
 
 impl Signals {

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-/// Time without progress after which the disk is considered hung. The shutdown steps after the brokers take a few
-/// seconds more.
+/// Time without progress after which the disk is considered hung. It is well below Kubernetes' 30 s, because the rest
+/// of the shutdown takes a few more seconds after the brokers have stopped.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Upper limit for the shutdown, even if it is still making progress.

@@ -1,4 +1,5 @@
-//! Builds a broker's NameServer registration, and checks the NameServers' member list for a master that started empty.
+//! Builds a broker's NameServer registration. Also reports whether a master that started with an empty store must still
+//! check the other brokers with its name, which may hold messages that it lacks.
 
 use std::sync::Arc;
 

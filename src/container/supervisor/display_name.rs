@@ -1,8 +1,8 @@
 //! Broker names shown to operators, and lookup of the broker that an operator's request refers to.
 //!
-//! A member of a DLedger group has three identifiers: its member name (`n1`), the id in its identity (1), and the
-//! broker id that clients see. The last is 0 while the member is the leader, and otherwise its member number plus one
-//! (2).
+//! A member of a DLedger group has three identifiers. For example, the member named `n1` has the id 1 in its
+//! `BrokerIdentity`. The broker id that clients see is 0 while it is the leader, and otherwise its member number plus
+//! one, here 2.
 
 use crate::config;
 use crate::protocol::ids::BrokerIdentity;
@@ -25,9 +25,9 @@ pub(crate) fn member(broker: &config::Broker) -> Option<MemberId> {
     broker.dledger.as_ref().map(|dledger| MemberId(dledger.me))
 }
 
-/// Finds the broker that a removal request refers to. If several members of a DLedger group run in this container, only
-/// the id in their identity matches, because the ids that clients see change with every election. A single local member
-/// also matches by the id that clients see.
+/// Finds the broker that a removal request refers to. A broker matches by the id in its identity. If it is the only
+/// member of its DLedger group in this container, it also matches by the id that clients see. With several local
+/// members that id is not accepted, because it changes with every election.
 ///
 /// # Errors
 /// Returns an error if no broker in this container matches.

@@ -1,5 +1,5 @@
-//! Lifecycle of one broker: start, monitoring, restart and shutdown. Each broker has one task, which is the same for
-//! every role.
+//! Lifecycle of one broker: start, monitoring, restart and shutdown. Each broker has one task, which runs the same code
+//! for every role.
 //!
 //! ```text
 //!           ports bound -> store opened -> startup gate opened -> (pre-online) -> registered
@@ -10,9 +10,12 @@
 //!                                        unregistered -> no more requests -> stopped -> Stopped
 //! ```
 //!
-//! A broker with `enableSlaveActingMaster` reports when its pre-online phase is over. Until then it is not registered
-//! with any NameServer, and its status shows what it is waiting for. It goes online once per run and leaves its group
-//! only by stopping.
+//! The startup gate responds to clients with `SYSTEM_BUSY` until it is opened. A broker's "upstream" is the known
+//! addresses of its master.
+//!
+//! A pre-online (or "joining") broker has started but waits for the other brokers of its group. A broker with
+//! `enableSlaveActingMaster` reports when this phase is over. Until then it is not registered with any NameServer, and
+//! its status shows what it is waiting for. It goes online once per run and leaves its group only by stopping.
 //!
 //! Invariant: outside the states Starting, Serving and Stopping, the broker holds no port, lock or registration.
 
@@ -328,8 +331,9 @@ impl LifecycleTask {
         // up.
         self.update_upstream();
         self.state.send_replace(State::Serving(serving));
-        // Without `enableSlaveActingMaster`, local slaves initiate the connection, so they must also find a pre-online
-        // master that is waiting for them.
+        // Decide whether slaves in this process may find this broker while it is pre-online. Without
+        // `enableSlaveActingMaster` they must, because they initiate the connection for which a pre-online master is
+        // waiting.
         let is_offered = !joins || !self.config.group.acting_master;
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_offered);
         Ok(RunningBroker { started, ports, members, dledger_member })
@@ -439,8 +443,8 @@ impl LifecycleTask {
     }
 
     /// Returns the reason why the broker must not serve if a NameServer has reported another master with its name.
-    /// `before` is the number of consecutive earlier refusals. Brokers with an elected role are exempt, because the
-    /// election decides which one is master.
+    /// `previous_refusals` is the number of consecutive earlier starts that failed for this reason. Brokers with an
+    /// elected role are exempt, because the election decides which one is master.
     fn duplicate_master_error(&mut self, before: u32) -> Option<String> {
         let duplicates = self.shared.registrar.duplicate_masters();
         let duplicate = duplicates.borrow().get(&self.config.identity).cloned();

@@ -50,8 +50,8 @@ const PRE_ONLINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a shutdown checks its progress.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Services besides the brokers that need a share of the request budget: the container's admin service and the
-/// NameServer.
+/// Number of services besides the brokers that need a share of the process's memory budget for in-flight requests: the
+/// container's admin service and the NameServer.
 const NON_BROKER_SERVICES: usize = 2;
 
 /// Manages the brokers of a container. Clones are cheap and share their state.
@@ -264,8 +264,8 @@ impl Supervisor {
         lifecycle
     }
 
-    /// Divides file descriptors and the request budget among `brokers` brokers. Returns the open file limit for one
-    /// store.
+    /// Divides the file descriptors and the memory budget for in-flight requests among `brokers` brokers. Returns the
+    /// open file limit for one store.
     fn allocate_resources(&self, brokers: usize) -> usize {
         let connections = self.config.container.limits.connections;
         let descriptors = fd_budget::allocate(fd_budget::limit(), brokers, connections);

@@ -125,9 +125,9 @@ impl BrokerPorts {
     }
 }
 
-/// Divides `[broker.limits]` among the lanes: half of the bytes for sends, and a quarter each for fetches and control
-/// requests. Suspended long polls are not waiting for work, so the fetch lane uses Java's higher request limit
-/// (`pullThreadPoolQueueCapacity`).
+/// Divides `[broker.limits]` among the three lanes (classes of requests): half of the bytes for sends, and a quarter
+/// each for fetches and control requests. The fetch lane uses Java's higher request limit
+/// (`pullThreadPoolQueueCapacity`), because it also counts suspended long polls, which cause no load while they wait.
 fn admission_limits(config: &config::Broker) -> AdmissionLimits {
     let requests = config.limits.inflight_requests;
     let bytes = config.limits.inflight_bytes;

@@ -1,4 +1,7 @@
 //! Broker status, as shown by `/readyz`, `/brokers`, the metrics and the startup banner.
+//!
+//! The state "joining" is RocketMQ's pre-online phase: the broker has started but waits for the other brokers of its
+//! group. A "turn" is one iteration of a broker's event loop, in which it handles a batch of inputs.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -45,7 +48,7 @@ pub struct BrokerStatus {
     pub group: Option<Arc<str>>,
     /// The broker's member id in its DLedger group.
     pub member: Option<MemberId>,
-    /// The Raft status of a DLedger member while it is serving.
+    /// The Raft status (role, term and leader) of a DLedger member while it is serving.
     pub standing: Option<RaftStatus>,
 }
 
@@ -87,10 +90,11 @@ pub struct Serving {
     pub recovered: u64,
     /// Number of messages in the store when the broker started serving.
     pub messages: i64,
-    /// The condition that a pre-online broker is waiting for. Until it goes online, it is not registered and serves no
-    /// clients.
+    /// Set while the broker is pre-online. The text says what it is waiting for. Until it goes online, it is not
+    /// registered and serves no clients.
     pub joining: Option<Arc<str>>,
-    /// Set if the commit log has diverged from that of the master or a slave. The text explains how to resolve it.
+    /// Set if the commit log has, or may have, diverged from that of the master or a slave. The text describes the
+    /// divergence and how to resolve it.
     pub apart: Option<Arc<str>>,
 }
 
@@ -150,8 +154,8 @@ impl BrokerStatus {
         }
     }
 
-    /// Returns whether the broker is ready, which means that another broker may now be stopped or have its disk
-    /// replaced.
+    /// Returns whether the broker is ready. In a rolling restart, this means that the next broker may now be stopped or
+    /// have its disk replaced.
     ///
     /// A ready broker serves clients and is not hung. It has caught up with its master or leader, unless that one is
     /// unreachable, and no slave's commit log has diverged from its own.
@@ -170,7 +174,8 @@ impl BrokerStatus {
             && self.replica().is_none_or(|replica| replica.is_ready())
     }
 
-    /// Returns the replica status of a serving broker in Controller mode, and `None` otherwise.
+    /// Returns the Controller mode status (role, epoch and SyncStateSet) of a serving broker, or `None` if it is not
+    /// serving or not in Controller mode.
     #[must_use]
     pub fn replica(&self) -> Option<ReplicaStatus> {
         match &self.state {

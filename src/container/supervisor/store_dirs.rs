@@ -57,9 +57,9 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
 
 /// Checks whether a broker with an empty store may start.
 ///
-/// A master may not if its directory does not exist and an unused directory holds messages of its broker name. An
-/// operator confirms an empty start by creating the directory first. Other roles only log a warning, because they
-/// replicate the missing messages from their group.
+/// A master may not start if its store directory does not exist and an unused directory holds messages of its broker
+/// name. An operator confirms an empty start by creating the directory first. Other roles only log a warning, because
+/// they replicate the missing messages from their group.
 ///
 /// # Errors
 /// Returns [`StoreDirError::Overlooked`] if the broker may not start.
@@ -124,8 +124,8 @@ fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
         || names(queues).iter().any(|entry| entry.is_dir)
 }
 
-/// Returns whether the store in `dir` belongs to the broker's name. It checks the owner marker or, without one, the
-/// system topics that every broker creates for itself.
+/// Returns whether the store in `dir` belongs to a broker with this name. It checks the store's `owner` marker or,
+/// without one, the system topics that every broker creates for itself.
 fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
     let identity = broker::owner(broker);
     if let Some(marker) = read_marker(disk, dir) {

@@ -21,7 +21,8 @@ use crate::protocol::ids::QueueId;
 use crate::remoting::{Client, Limits, Transport};
 use crate::store::NewMessage;
 
-/// A minimal container for starting brokers. The first broker is the slave whose messages escape; it is not started.
+/// A minimal container for starting brokers. `brokers[0]` is the slave whose messages escape. It is not started, so
+/// `lifecycles[0]` belongs to `brokers[1]`, the first master.
 pub(super) struct Fixture {
     pub(super) shared: Arc<Shared>,
     pub(super) brokers: Vec<Arc<config::Broker>>,

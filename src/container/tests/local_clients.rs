@@ -41,7 +41,7 @@ fn command(code: i32, fields: &[(&str, &str)], body: Vec<u8>) -> Command {
     command
 }
 
-/// Heartbeat of a consumer of group `g`.
+/// Builds the heartbeat of a consumer in group `g`.
 fn heartbeat(client: &str) -> Command {
     let consumer = ConsumerData { group_name: "g".to_owned(), ..ConsumerData::default() };
     let heartbeat =
@@ -54,7 +54,8 @@ fn send(body: &str) -> Command {
     command(request::SEND_MESSAGE_V2, &fields, body.into())
 }
 
-/// Builds a long-polling pull, which the broker suspends if there is no message.
+/// Builds a long-polling pull, which the broker suspends if there is no message. sysFlag 6 means that the pull may be
+/// suspended (2) and carries its subscription (4).
 fn pull(offset: &str) -> Command {
     let position = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("queueOffset", offset)];
     let options = [("maxMsgNums", "32"), ("sysFlag", "6"), ("commitOffset", "0"), ("suspendTimeoutMillis", "3600000")];
@@ -76,8 +77,8 @@ async fn held_pulls(fixture: &Fixture) -> usize {
     serving.handle.snapshot().await.unwrap().held_pulls
 }
 
-/// Connects a client in-process or over a socket. Returns it with its connection and the notifications that it
-/// receives.
+/// Connects a client in-process if `is_local` is true, and otherwise over a socket. An in-process client has the source
+/// address `from`. Returns the client, its connection and the notifications that it receives.
 async fn connect(fixture: &Fixture, is_local: bool, from: SocketAddr) -> (Client, Connection, Arc<Notifications>) {
     let (env, notifications) = (&fixture.shared.env, Arc::new(Notifications::default()));
     let own = || Transport::new(Limits::default());

@@ -92,8 +92,10 @@ fn is_connection_error(error: &io::Error) -> bool {
 mod tests {
     use super::*;
 
-    /// An event at a time in milliseconds: an error with the expected delay and log decision, or an accepted connection
-    /// with the expected length of the ended streak.
+    /// A test event. The first field is its time in milliseconds.
+    ///
+    /// - `Error`: then the OS error, and the expected (delay in milliseconds, whether the error is logged).
+    /// - `Accepted`: then the expected number of errors in the streak that has ended, if one has.
     enum Event {
         Error(u64, Errno, (u64, bool)),
         Accepted(u64, Option<u64>),

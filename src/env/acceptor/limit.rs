@@ -72,7 +72,8 @@ impl ConnectionLimit {
         Some(Permit(Arc::clone(self)))
     }
 
-    /// Takes a permit for a connection to `owner`, from the network or from within the process.
+    /// Takes a permit for a connection from the network or from within the process. `owner` names the server in the log
+    /// line.
     ///
     /// # Errors
     /// [`AcceptError::Refused`] if no permit is free. Only the first refusal of a streak is logged.

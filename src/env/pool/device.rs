@@ -162,7 +162,8 @@ mod tests {
         (Arc::clone(&volume), Arc::new(Device { id: DeviceId(1), volume, sync_count: Arc::default(), queue }))
     }
 
-    /// Submits `syncs` requests, runs their jobs, and asserts the order and arguments of the callbacks.
+    /// Submits `syncs` fsync requests and runs their jobs. `expected` lists the callbacks in the order in which they
+    /// must run, each as (request number, whether a `syncfs` served the request).
     fn check(device: &Arc<Device>, syncs: usize, expected: &[(usize, bool)]) {
         let results: Arc<Mutex<Vec<(usize, bool)>>> = Arc::default();
         let job = |number: usize| {

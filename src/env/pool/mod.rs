@@ -6,10 +6,11 @@
 //! broker c --share c--> its jobs --/  by thread time used    \-- ...
 //! ```
 //!
-//! A share limits how many jobs of one broker may be queued or running. The next job is chosen by weight and by the
-//! thread time that each share has used (`scheduler.rs`). When there are several shares or disks, none may occupy all
-//! threads. One broker's cold reads therefore delay another's fsync by at most one job, and a hung disk stalls only its
-//! own brokers. Waiting fsyncs of several brokers are combined (`device.rs`).
+//! A share is one broker's part of the pool: it has a weight, and limits how many of the broker's jobs may be queued or
+//! running. The next job is chosen by weight and by the thread time that each share has used (`scheduler.rs`). When
+//! there are several shares or disks, none may occupy all threads. One broker's uncached reads therefore delay
+//! another's fsync by at most one job, and a hung disk stalls only its own brokers. Waiting fsyncs of several brokers
+//! are combined (`device.rs`).
 
 mod device;
 mod scheduler;
@@ -40,7 +41,7 @@ struct QueuedJob {
     permit: Option<JobPermit>,
 }
 
-/// Jobs that wait for a thread, and how to wake one.
+/// The jobs that wait for a thread, and the channel that wakes the threads.
 struct Queue {
     scheduler: Mutex<FairScheduler<QueuedJob>>,
     limit: usize,
@@ -79,15 +80,14 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// The pool; a clone is another handle on the same threads. They end when the last handle and the last share are
-/// dropped.
+/// A handle to the pool. Clones use the same threads, which exit when the last handle and the last share are dropped.
 #[derive(Clone)]
 pub struct IoPool {
     queue: Arc<Queue>,
     devices: Arc<Devices>,
 }
 
-/// A job was not taken because the queue or the share is full.
+/// A job was rejected because the pool's queue or the share is full.
 #[derive(Debug, thiserror::Error)]
 #[error("the I/O pool is full: {waiting} jobs of this broker are queued or running, the limit is {limit}")]
 pub struct PoolFull {
@@ -97,7 +97,7 @@ pub struct PoolFull {
     pub limit: usize,
 }
 
-/// A job that was not taken, to be submitted again.
+/// A rejected job, which is returned so that the caller can submit it again.
 pub struct RejectedJob {
     /// The reason for the rejection.
     pub full: PoolFull,
@@ -142,7 +142,7 @@ impl IoPool {
         Ok(IoPool { queue, devices: Arc::default() })
     }
 
-    /// A share of this weight that has at most `limit` jobs waiting or running.
+    /// Creates a share with the given weight that may have at most `limit` jobs queued or running.
     #[must_use]
     pub fn share(&self, weight: usize, limit: usize) -> PoolShare {
         let id = self.queue.scheduler().add_share(weight);
@@ -167,7 +167,7 @@ impl IoPool {
         self.devices.sync_count()
     }
 
-    /// Threads that run a job now.
+    /// Returns the number of threads that are running a job.
     #[must_use]
     pub fn running(&self) -> usize {
         self.queue.running.load(Ordering::Relaxed)
@@ -179,7 +179,7 @@ impl IoPool {
         self.queue.completed.load(Ordering::Relaxed)
     }
 
-    /// Jobs that wait for a thread.
+    /// Returns the number of jobs that wait for a thread.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.queue.scheduler().waiting()
@@ -255,7 +255,7 @@ impl PoolShare {
         self.registration.queue.scheduler().set_device(self.registration.id, device.id);
     }
 
-    /// Jobs of this share that wait or run.
+    /// Returns the number of this share's jobs that are queued or running.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.in_flight.load(Ordering::Acquire)
@@ -277,7 +277,7 @@ mod tests {
 
     use super::*;
 
-    /// Only guards against a hang; it does not test speed.
+    /// A generous timeout that only keeps a broken test from hanging.
     const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     #[test]

@@ -1,8 +1,8 @@
 //! Weighted fair scheduling of the I/O pool's jobs. Does no I/O.
 //!
-//! Every share has a virtual time that advances by its jobs' thread time divided by its weight. The share with the
-//! lowest virtual time runs next (stride scheduling, Waldspurger and Weihl 1995). An idle share resumes at the current
-//! virtual time, so it accumulates no credit.
+//! A share is one broker's part of the pool. Every share has a virtual time that advances by its jobs' run time divided
+//! by its weight. The share with the lowest virtual time runs next (stride scheduling, Waldspurger and Weihl 1995). An
+//! idle share resumes at the current virtual time, so it accumulates no credit.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -29,7 +29,7 @@ struct ShareQueue<T> {
     is_closed: bool,
 }
 
-/// Jobs that wait, by share.
+/// The queued jobs of all shares.
 #[derive(Debug)]
 pub(super) struct FairScheduler<T> {
     queues: BTreeMap<ShareId, ShareQueue<T>>,
@@ -110,7 +110,8 @@ impl<T> FairScheduler<T> {
     /// Returns whether the share may use another thread.
     ///
     /// If other shares exist, one share may not occupy all threads, because jobs cannot be preempted. If other disks
-    /// are in use, neither may the shares of one disk, because it may hang. A pool of one or two threads reserves none.
+    /// are in use, the shares of one disk may not occupy all threads together, because that disk may hang. A pool of
+    /// one or two threads has neither restriction.
     fn has_thread_quota(&self, queue: &ShareQueue<T>) -> bool {
         let thread_limit = |is_competing: bool| self.threads - usize::from(is_competing && self.threads > 2);
         let is_competing =
@@ -152,7 +153,8 @@ mod tests {
 
     const JOB_NANOS: u64 = 1_000_000;
 
-    /// Runs shares, given as (weight, jobs), on one thread and asserts how many of the first `ran` jobs each one had.
+    /// Runs `jobs_to_run` jobs on one thread. Each share is given as (weight, number of queued jobs), and `expected` is
+    /// the number of jobs that each must have run.
     fn check(shares: &[(usize, usize)], ran: usize, expected: &[usize]) {
         let mut scheduler = FairScheduler::new(1);
         let ids: Vec<ShareId> = shares.iter().map(|(weight, _)| scheduler.add_share(*weight)).collect();

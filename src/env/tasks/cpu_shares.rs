@@ -1,9 +1,10 @@
 //! Weighted fair sharing of the runtime's threads between brokers.
 //!
-//! The runtime does not preempt tasks and runs them in wakeup order, so a broker with 100 busy connections would get
-//! 100 polls for every four of a broker with four. As in the I/O pool (`pool/scheduler.rs`), every share has a virtual
-//! time that advances by its tasks' run time divided by its weight. If a task's share is ahead of a share with waiting
-//! tasks, the task is deferred to the end of the run queue.
+//! The runtime does not preempt tasks and runs them in wakeup order, so a broker would get CPU time in proportion to
+//! its number of busy connections. To prevent that, the tasks of each broker form a share. As in the I/O pool
+//! (`pool/scheduler.rs`), every share has a virtual time that advances by its tasks' run time divided by its weight. A
+//! task is deferred to the end of the run queue if its share's virtual time is too far ahead of that of a share with
+//! waiting tasks.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
@@ -11,10 +12,10 @@ use std::sync::{Arc, PoisonError, RwLock, Weak};
 /// How far a share may be ahead of a waiting share. This roughly bounds another broker's wait, apart from tasks that
 /// are already running.
 const LEAD_MAX_NANOS: u64 = 500_000;
-/// Maximum credit that a lightly loaded share can accumulate. It exceeds [`LEAD_MAX_NANOS`], so such a share runs
-/// first.
+/// How far the virtual time of a lightly loaded share may lag behind that of the waiting shares. This exceeds
+/// [`LEAD_MAX_NANOS`], so such a share runs first.
 const CREDIT_MAX_NANOS: u64 = 1_000_000;
-/// Maximum debt that a share can accumulate by running while the others are idle.
+/// The largest lead in virtual time that a share keeps from running while the others were idle. Any more is discarded.
 const DEBT_MAX_NANOS: u64 = 10_000_000;
 /// Maximum time charged for one poll. A poll that seems longer was descheduled by the kernel.
 const RUN_MAX_NANOS: u64 = 500_000;

@@ -1,4 +1,5 @@
-//! A task wrapper that checks the task's CPU share before each poll.
+//! A task wrapper that checks the task's CPU share, its broker's weighted part of the runtime's threads
+//! (`cpu_shares.rs`), before each poll.
 //!
 //! ```text
 //! woken: counted as waiting ─> polled: may it run? ── yes ─> runs, its share is charged for the time
@@ -7,7 +8,7 @@
 //! ```
 //!
 //! Every wakeup goes through the task's `WakeTracker`, so a thread also knows whether it holds a woken task that has
-//! not run yet ([`is_lifo_slot_occupied`]).
+//! not run yet ([`is_lifo_slot_occupied`]). The protection against a hung disk (`hung_disk.rs`) needs to know that.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -84,7 +85,7 @@ pub(super) fn mark_lifo_slot_empty() {
     LAST_WOKEN.set(0);
 }
 
-/// Counts a task among those that wait, from the first time it is woken until it runs.
+/// Counts a task as waiting in its share, from its first wakeup until it runs.
 struct WakeTracker {
     share: Option<Arc<CpuShare>>,
     /// Whether the task is currently counted as waiting.
@@ -113,14 +114,14 @@ impl WakeTracker {
         }
     }
 
-    /// The runtime has taken the task out of its queue.
+    /// Records that the runtime has taken the task out of its queue.
     fn on_dequeued(&self) {
         if LAST_WOKEN.get() == self.address() {
             LAST_WOKEN.set(0);
         }
     }
 
-    /// The task runs now; from here on it can be woken again.
+    /// Records that the task is being polled, so that the next wakeup counts it as waiting again.
     fn on_poll(&self, task: &Waker) {
         let _same = self.runtime_waker.get_or_init(|| task.clone());
         self.stop_waiting(false);

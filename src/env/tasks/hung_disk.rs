@@ -1,14 +1,16 @@
 //! Protection against a hung disk.
 //!
-//! Appends run on the runtime's worker threads, because they normally take microseconds, which is less than a hop to
-//! the I/O pool. A spare worker (`reserve.rs`) checks ten times a second whether an append has hung. If one has, the
-//! spare worker starts running tasks, and further appends use `block_in_place`. A hung disk therefore stalls its own
-//! brokers, and the others for a fifth of a second at most, however many threads it blocks.
+//! Commit log appends run on the runtime's worker threads, because they normally take microseconds, which is less than
+//! handing them to the I/O pool would take. A spare worker (`spare_worker.rs`) checks ten times a second whether an
+//! append has hung. If one has, the spare worker starts running tasks, and further appends use `block_in_place`.
+//! However many threads a hung disk blocks, it therefore stalls the brokers on other disks for at most a fifth of a
+//! second.
 //!
 //! Two simpler designs cost up to a quarter more CPU: `block_in_place` whenever half of the workers append, and a third
 //! active worker on two cores.
 //!
-//! [`flush_lifo_slot`] relies on how tokio's LIFO slot works. The tests of this file fail if an upgrade changes that.
+//! [`flush_lifo_slot`] relies on how tokio's LIFO slot works, the place where each worker keeps the task that it woke
+//! last. The tests of this file fail if an upgrade changes that.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -126,7 +128,7 @@ mod tests {
     use super::super::{TaskKind, Tasks};
     use super::*;
 
-    /// Only guards against a hang; it does not test speed.
+    /// A generous timeout that only keeps a broken test from hanging.
     const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     async fn start_spare_worker(tasks: &Tasks) {

@@ -1,4 +1,5 @@
-//! Tasks of the shared runtime, each with a kind and an owner.
+//! Tasks of the shared runtime, each with a kind and an owner. The owner is the name of a broker or another component,
+//! for log lines.
 //!
 //! Brokers' tasks are wrapped (`fair_task.rs`) so that the brokers share the threads by weight (`cpu_shares.rs`). A
 //! hung disk stalls only the tasks of its own brokers (`hung_disk.rs`, `spare_worker.rs`).
@@ -24,7 +25,8 @@ use fair_task::FairTask;
 use hung_disk::DiskWatchdog;
 pub use yielding::{let_others_run, let_sockets_be_polled};
 
-/// The purpose of a task. This lists every kind of task in the process, with its reaction to cancellation and errors.
+/// The purpose of a task. This lists every kind of task in the process. In the comments, "Cancel" is the task's
+/// reaction to cancellation, and "Error" is what follows when it fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TaskKind {
     /// Accepts connections on one port. Cancel: stops accepting. Error: its owner stops.
@@ -41,8 +43,8 @@ pub enum TaskKind {
     /// Copies the metadata that is not in the commit log from a slave's master. Cancel: ends. Error: logged and
     /// retried.
     Slave,
-    /// Forwards an acting master's messages to other masters. Cancel: drops them; their broker still has them. Error:
-    /// reported to the broker.
+    /// Forwards an acting master's messages to other masters. Cancel: abandons the forwarding; the messages remain in
+    /// the broker's store. Error: reported to the broker.
     Escape,
     /// Reads messages for one pull. Cancel: ignored, it is short. Error: that pull gets an error response.
     Read,
@@ -69,7 +71,7 @@ pub enum TaskKind {
     Load,
 }
 
-/// Starts tasks and knows when all of them have ended.
+/// A group of tasks that can be cancelled and awaited together.
 #[derive(Clone)]
 pub struct Tasks {
     tracker: TaskTracker,
@@ -158,8 +160,8 @@ impl Tasks {
         self.disk_watchdog.run(false, work)
     }
 
-    /// Keeps one worker thread as a spare for when a disk hangs, as long as the runtime lives. Call it once per
-    /// runtime, which needs one more worker than are to run tasks.
+    /// Reserves one worker thread as a spare for when a disk hangs, for as long as the runtime lives. Call it once per
+    /// runtime, and give the runtime one extra worker for this purpose.
     pub fn start_spare_worker(&self) {
         spare_worker::start(Arc::clone(&self.disk_watchdog));
     }

@@ -1,11 +1,13 @@
-//! The spare worker thread, which runs tasks only while a disk hangs (`disk.rs`).
+//! The spare worker thread, which runs tasks only while a disk hangs (`hung_disk.rs`).
 //!
 //! The runtime has one more worker than `serverWorkerThreads`. A watchdog task blocks that worker on purpose, so the
-//! runtime considers it busy and never wakes it. When an append hangs, the watchdog returns the thread to the runtime.
+//! runtime considers it busy and never wakes it. When a commit log append hangs, the watchdog returns the thread to the
+//! runtime.
 //!
 //! Invariant: the blocked thread holds no other task, and another worker has taken over sockets and timers
-//! ([`hand_over`]). Two things would hide a task from that hand-over, so server code uses neither: `yield_now`, and a
-//! future with its own waker that is not `unconstrained`.
+//! ([`hand_over`]). Tokio keeps a task that has yielded in a list from which other workers cannot steal, so the
+//! hand-over could miss it. Server code therefore never calls `yield_now`, and wraps every future that has its own
+//! waker in `unconstrained`.
 
 #![expect(clippy::disallowed_methods, reason = "these tasks have no owner and end with the runtime")]
 

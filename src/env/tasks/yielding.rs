@@ -3,7 +3,8 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Goes once to the end of the runtime's queue. Not `tokio::task::yield_now`, which polls the sockets in between.
+/// Moves the calling task to the end of the runtime's run queue. Unlike `tokio::task::yield_now`, it does not make the
+/// runtime poll the sockets first.
 pub async fn let_others_run() {
     LetOthersRun { done: false }.await;
 }
@@ -25,12 +26,12 @@ impl Future for LetOthersRun {
     }
 }
 
-/// The operations that the runtime allows a task in one poll.
+/// Tokio's cooperative budget: the number of operations that a task may perform in one poll.
 const RUNTIME_BUDGET: usize = 128;
 
-/// Waits until the runtime has polled its sockets. Tasks that keep waking each other would otherwise delay that for 61
-/// polls. It uses up the task's budget instead of calling `yield_now`, so that another thread can take the task over if
-/// this one blocks on a disk (`turns.rs`).
+/// Waits until the runtime has polled its sockets. Tasks that keep waking each other would otherwise delay that for up
+/// to 61 task polls, tokio's event interval. It uses up the task's budget instead of calling `yield_now`, so that
+/// another thread can take the task over if this one blocks on a disk (`fair_task.rs`).
 pub async fn let_sockets_be_polled() {
     for _ in 0..=RUNTIME_BUDGET {
         tokio::task::coop::consume_budget().await;

@@ -1,4 +1,5 @@
-//! Broker registration (103) and its validation.
+//! Broker registration (REGISTER_BROKER) in the route table, and its validation. A group is the set of brokers that
+//! share a broker name, and the holder of a broker id is the address that is registered under it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,7 +76,7 @@ pub enum Refused {
     /// A name is empty or too long.
     #[error("register broker failed: {what} has {len} bytes, 1 to {NAME_BYTES_MAX} are allowed")]
     BadName {
-        /// Which field.
+        /// The name of the invalid field.
         what: &'static str,
         /// Its length in bytes.
         len: usize,
@@ -86,13 +87,13 @@ pub enum Refused {
         /// The id.
         id: BrokerId,
     },
-    /// The table is full.
+    /// The table has reached its limit of brokers.
     #[error("register broker failed: this NameServer holds {limit} brokers and takes no more")]
     TooManyBrokers {
         /// The limit.
         limit: usize,
     },
-    /// The table is full.
+    /// The table has reached its limit of pairs of topic and broker name.
     #[error("register broker failed: this NameServer would hold more than {limit} pairs of topic and broker")]
     TooManyQueues {
         /// The limit.
@@ -214,7 +215,8 @@ impl Table {
         is_conflict.then_some(&*holder.address)
     }
 
-    /// Whether the id is held by another address whose state version is newer: then the registrant lost an election.
+    /// Returns whether another address holds the id with a newer state version, which means that the registering broker
+    /// has lost an election.
     fn is_outdated(&self, registration: &Registration) -> bool {
         let group = self.groups.get(registration.name.as_str());
         group.and_then(|group| group.members.get(&registration.id)).is_some_and(|holder| {
@@ -229,7 +231,8 @@ impl Table {
         members.find(|member| member.address == registration.address).map(|member| member.version)
     }
 
-    /// Removes what is registered under this address, leaving the holder of the newer state version alone.
+    /// Removes the group's members that are registered under this address. The caller guarantees that a member with
+    /// another address remains.
     fn remove_address(&mut self, name: &str, address: &str) {
         let Some(group) = self.groups.get_mut(name) else { return };
         let before = group.members.len();
@@ -307,7 +310,7 @@ impl Table {
         }
     }
 
-    /// Sets a topic's queues on a broker; with `overwrite` false only when they are missing.
+    /// Sets a topic's queues on a broker name. Existing queues are replaced only if `overwrite` is true.
     pub(super) fn put_queues(&mut self, topic: &str, broker: &Arc<str>, mut queues: Queues, overwrite: bool) {
         if self.unwritable.contains(broker) {
             queues.perm &= !perm::WRITE;
@@ -331,7 +334,7 @@ impl Table {
         }
     }
 
-    /// Removes the broker's topics that are not among these.
+    /// Removes the broker name's queues from every topic that is not in `topics`.
     fn retain_topics(&mut self, name: &Arc<str>, topics: &BTreeMap<String, TopicConfig>) {
         let named: BTreeSet<_> = topics.iter().map(|(key, config)| topic_name(key, config)).collect();
         let before = self.queue_count;

@@ -28,10 +28,10 @@ pub struct KvConfig {
 }
 
 impl KvConfig {
-    /// Sets a value (100).
+    /// Sets a value (PUT_KV_CONFIG).
     ///
     /// # Errors
-    /// [`KvRefused`]; nothing is changed then.
+    /// Returns [`KvRefused`] and changes nothing if the namespace or key is empty or the size limit would be exceeded.
     pub fn put(&mut self, namespace: &str, key: &str, value: &str) -> Result<(), KvRefused> {
         if namespace.is_empty() || key.is_empty() {
             return Err(KvRefused::Unnamed);
@@ -43,20 +43,20 @@ impl KvConfig {
         Ok(())
     }
 
-    /// Removes a value (102); a missing one is no error. The namespace stays, as in Java.
+    /// Removes a value (DELETE_KV_CONFIG). A missing value is not an error. The namespace stays, as in Java.
     pub fn delete(&mut self, namespace: &str, key: &str) {
         if let Some(table) = self.tables.get_mut(namespace) {
             table.remove(key);
         }
     }
 
-    /// One value (101).
+    /// Returns one value (GET_KV_CONFIG).
     #[must_use]
     pub fn get(&self, namespace: &str, key: &str) -> Option<&str> {
         self.tables.get(namespace)?.get(key).map(String::as_str)
     }
 
-    /// One namespace (219).
+    /// Returns all keys and values of a namespace (GET_KVLIST_BY_NAMESPACE).
     #[must_use]
     pub fn namespace(&self, namespace: &str) -> Option<&BTreeMap<String, String>> {
         self.tables.get(namespace)

@@ -1,5 +1,5 @@
-//! Heartbeats, and the four ways in which a broker is removed: unregistration (104), a closed connection, a heartbeat
-//! timeout, and replacement.
+//! Heartbeats, and the four ways in which a broker is removed from the route table: unregistration, a closed
+//! connection, a heartbeat timeout, and replacement by another broker's registration.
 //!
 //! Java decides in one thread and removes in another, so a broker that registers again in between loses its new
 //! registration (apache/rocketmq#11043). It also overlooks all but one of the brokers that share a connection. Here the
@@ -13,7 +13,8 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::sys_flag::perm;
 
-/// A push (905) to members of a group whose lowest id changed (`NotifyMinBrokerIdChangeRequestHeader`).
+/// A NOTIFY_MIN_BROKER_ID_CHANGE notification to the members of a group whose lowest broker id has changed (Java:
+/// `NotifyMinBrokerIdChangeRequestHeader`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MinBrokerChanged {
     /// The addresses of the brokers to notify.
@@ -22,7 +23,7 @@ pub struct MinBrokerChanged {
     pub name: String,
     /// The lowest id now.
     pub min_id: BrokerId,
-    /// Its address.
+    /// The address of the broker with the lowest id.
     pub min_address: String,
     /// The address of the broker that went offline.
     pub offline_address: Option<String>,
@@ -69,7 +70,7 @@ pub struct Removed {
 }
 
 impl Table {
-    /// A heartbeat (904, 322): the broker is alive. Unknown brokers stay unknown.
+    /// Records that a broker is alive (BROKER_HEARTBEAT or QUERY_DATA_VERSION). Unregistered brokers are ignored.
     pub fn refresh(&mut self, cluster: &str, name: &str, address: &str, now: Duration) {
         if let Some(group) = self.groups.get_mut(name).filter(|group| group.cluster == cluster) {
             let member = group.members.values_mut().find(|member| member.address == address);
@@ -79,21 +80,22 @@ impl Table {
         }
     }
 
-    /// The version of the topics this broker last registered (322).
+    /// Returns the version of the topics that this broker last registered (QUERY_DATA_VERSION).
     #[must_use]
     pub fn version(&self, cluster: &str, name: &str, address: &str) -> Option<DataVersion> {
         let group = self.groups.get(name).filter(|group| group.cluster == cluster)?;
         group.members.values().find(|member| member.address == address).map(|member| member.version)
     }
 
-    /// Unregisters a broker (104). As in Java, it is matched by address, because a controller may have changed its id.
+    /// Unregisters a broker (UNREGISTER_BROKER). As in Java, it is matched by address, because a Controller may have
+    /// changed its id.
     pub fn unregister(&mut self, cluster: &str, name: &str, address: &str, rules: &Rules) -> Removed {
         self.remove(rules, |identity, member| {
             identity.name == name && identity.cluster == cluster && member.address == address
         })
     }
 
-    /// A connection closed: every broker whose last registration came over it is gone.
+    /// Removes every broker whose last registration arrived over a connection that has now closed.
     pub fn close(&mut self, connection: ConnectionId, rules: &Rules) -> Removed {
         self.remove(rules, |_, member| member.connection == connection)
     }
@@ -175,7 +177,8 @@ impl Table {
         }
     }
 
-    /// The members of a group by id (901), found by broker name alone.
+    /// Returns the ids and addresses of a group's members (GET_BROKER_MEMBER_GROUP). The group is looked up by broker
+    /// name alone, regardless of the cluster.
     #[must_use]
     pub fn members(&self, name: &str) -> Vec<(BrokerId, String)> {
         let members = self.groups.get(name).into_iter().flat_map(|group| &group.members);

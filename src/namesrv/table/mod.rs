@@ -41,7 +41,7 @@ pub use liveness::{MinBrokerChanged, Removed};
 pub use routes::filter_by_zone;
 pub use topics::{UnitTopics, WritePermission};
 
-/// The options that affect responses (`NamesrvConfig`); they may change at run time (318).
+/// The options that affect responses (Java: `NamesrvConfig`). UPDATE_NAMESRV_CONFIG may change them at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// `supportActingMaster`: show the slave with the lowest id as master when there is none. Default false.
@@ -72,9 +72,9 @@ impl Default for Rules {
 /// Size limits of the route table, so that a peer cannot exhaust memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Members of all groups together.
+    /// Maximum number of registered brokers.
     pub members: usize,
-    /// Pairs of topic and broker name.
+    /// Maximum number of pairs of topic and broker name.
     pub queues: usize,
 }
 
@@ -95,9 +95,9 @@ pub struct Table {
     limits: Limits,
     groups: BTreeMap<Arc<str>, Group>,
     topics: BTreeMap<Arc<str>, Topic>,
-    /// Members of all groups.
+    /// The number of members of all groups.
     member_count: usize,
-    /// Pairs of topic and broker name.
+    /// The number of pairs of topic and broker name.
     queue_count: usize,
     /// Broker names whose write permission an operator has wiped; registrations do not restore it.
     unwritable: BTreeSet<Arc<str>>,
@@ -122,7 +122,7 @@ struct Member {
     version: DataVersion,
     /// Monotonic time of the last registration or heartbeat.
     last_seen: Duration,
-    /// Silence after which the broker counts as gone.
+    /// The time without a heartbeat after which the broker is removed.
     timeout: Duration,
     connection: ConnectionId,
     filter_servers: Vec<String>,
@@ -130,9 +130,9 @@ struct Member {
 
 #[derive(Clone, Debug, Default)]
 struct Topic {
-    /// By broker name; never empty.
+    /// The topic's queues, by broker name. Never empty.
     queues: BTreeMap<Arc<str>, Queues>,
-    /// Static topics only: by broker name.
+    /// The queue mappings of a static topic, by broker name. Empty for other topics.
     mappings: BTreeMap<Arc<str>, TopicQueueMappingInfo>,
 }
 

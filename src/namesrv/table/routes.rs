@@ -1,4 +1,4 @@
-//! Topic routes (105): the brokers that serve a topic, and their addresses.
+//! Topic routes (GET_ROUTEINFO_BY_TOPIC): the brokers that serve a topic, and their addresses.
 
 use std::collections::BTreeMap;
 
@@ -37,8 +37,8 @@ impl Table {
         Some(route)
     }
 
-    /// Returns a group as clients see it. With `acting` and no master, the lowest id is shown as master if the group
-    /// allows it.
+    /// Returns a group (the brokers of one broker name) as clients see it. If `acting` is true, the group has no master
+    /// and it has `enableActingMaster`, then its member with the lowest id is listed as the master.
     pub(super) fn broker_data(&self, name: &str, acting: bool) -> Option<BrokerData> {
         let group = self.groups.get(name)?;
         let mut broker_addrs: BTreeMap<_, _> =

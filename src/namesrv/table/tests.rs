@@ -1,4 +1,15 @@
 //! Scenario tests of the route table: each applies events and checks the results and the final state.
+//!
+//! Broker names are `a`, `b` and so on, addresses are `h0`, `h1` and so on, and topics are `T`, `U` and so on.
+//! `register("a", 0, "h1", 1)` registers broker name `a` with id 0 from address `h1` over connection 1, with the topics
+//! `T` and `U`. `.version(2, 1)` sets the state version and the counter of its data version. The expected lines are:
+//!
+//! - First the results of the events, in order. `a:0 gone` means that broker `a` with id 0 was removed, `a:0 outdated`
+//!   that its registration was ignored, and `a:1 master h0 h0-ha` that the slave received its master's client and HA
+//!   addresses. `tell h1 that ...` is a notification of a new lowest id.
+//! - Then one line per broker name: `a 0=h0 1=h1` lists each id with its address.
+//! - Then one line per topic: `T a=6 b=4` lists each broker name with its permission, where 6 is read-write and 4 is
+//!   read-only.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +23,8 @@ use crate::protocol::body::topic::TopicConfig;
 /// One event of a scenario.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Name, id, address, connection, state version and topics; `acting` is `enableActingMaster`.
+    /// Registers a broker. `version` is the state version and the counter of its data version, and `acting` is
+    /// `enableActingMaster`.
     Register {
         name: &'static str,
         id: i64,
@@ -30,7 +42,7 @@ enum Step {
     Delete(&'static str, Option<&'static str>),
     Permission(&'static str, WritePermission),
     RegisterTopic(&'static str, &'static str),
-    /// Asks for a route.
+    /// Queries the route of a topic.
     Route(&'static str),
 }
 

@@ -6,28 +6,29 @@ use super::{Queues, Table, Topic};
 use crate::protocol::body::route::{BrokerData, QueueData};
 use crate::protocol::sys_flag::perm;
 
-/// Bit 0 of a topic's system flag: it belongs to a unit (`TopicSysFlag.FLAG_UNIT`).
+/// Bit 0 of a topic's system flag: the topic belongs to a unit, in the sense of RocketMQ's unit mode
+/// (`TopicSysFlag.FLAG_UNIT`).
 const FLAG_UNIT: i32 = 1;
-/// Bit 1: units subscribe to it (`TopicSysFlag.FLAG_UNIT_SUB`).
+/// Bit 1 of a topic's system flag: units subscribe to the topic (`TopicSysFlag.FLAG_UNIT_SUB`).
 const FLAG_UNIT_SUB: i32 = 2;
 
-/// Which unit topics are asked for (311, 312, 313).
+/// The filter of a request for unit topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnitTopics {
-    /// Topics of a unit.
+    /// Topics that belong to a unit (GET_UNIT_TOPIC_LIST).
     Unit,
-    /// Topics units subscribe to.
+    /// Topics that units subscribe to (GET_HAS_UNIT_SUB_TOPIC_LIST).
     Subscribed,
-    /// Topics units subscribe to that belong to none.
+    /// Topics that units subscribe to but that belong to no unit (GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST).
     SubscribedNonUnit,
 }
 
-/// What to do with a broker's write permission.
+/// A change to a broker's write permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WritePermission {
-    /// 205: clear the write bit.
+    /// WIPE_WRITE_PERM_OF_BROKER: clear the write bit.
     Wipe,
-    /// 327: read and write.
+    /// ADD_WRITE_PERM_OF_BROKER: set the permission to read and write.
     Add,
 }
 
@@ -51,7 +52,7 @@ pub enum TopicRefused {
 }
 
 impl Table {
-    /// All topics (206).
+    /// Returns the names of all topics (GET_ALL_TOPIC_LIST_FROM_NAMESERVER).
     #[must_use]
     pub fn topic_names(&self) -> BTreeSet<String> {
         self.topics.keys().map(ToString::to_string).collect()
@@ -63,7 +64,7 @@ impl Table {
         self.topics.contains_key(topic)
     }
 
-    /// The topics with queues on a broker of this cluster (224).
+    /// Returns the topics that have queues on a broker of this cluster (GET_TOPICS_BY_CLUSTER).
     #[must_use]
     pub fn topics_of_cluster(&self, cluster: &str) -> BTreeSet<String> {
         let in_cluster = |name: &str| self.groups.get(name).is_some_and(|group| group.cluster == cluster);
@@ -71,7 +72,7 @@ impl Table {
     }
 
     /// Returns the names of all clusters and brokers, each of which is a system topic, and the address of a broker to
-    /// query for further system topics (304).
+    /// query for further system topics (GET_SYSTEM_TOPIC_LIST_FROM_NS).
     #[must_use]
     pub fn system_topics(&self) -> (BTreeSet<String>, Option<String>) {
         let names: BTreeSet<String> =
@@ -98,7 +99,7 @@ impl Table {
         self.topics.iter().filter(|(_, topic)| matches(topic)).map(|(name, _)| name.to_string()).collect()
     }
 
-    /// All groups by name, and the names by cluster (106).
+    /// Returns the brokers by broker name, and the broker names by cluster (GET_BROKER_CLUSTER_INFO).
     #[must_use]
     pub fn clusters(&self) -> (BTreeMap<String, BrokerData>, BTreeMap<String, BTreeSet<String>>) {
         let mut clusters: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -110,7 +111,8 @@ impl Table {
         (brokers, clusters)
     }
 
-    /// Removes a topic from all brokers or from those of one cluster (216). It returns if a broker registers it again.
+    /// Removes a topic from all brokers or from those of one cluster (DELETE_TOPIC_IN_NAMESRV). The topic reappears if
+    /// a broker registers it again.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
         let Some(entry) = self.topics.get_mut(topic) else { return };
         let before = entry.queues.len();
@@ -131,7 +133,7 @@ impl Table {
         }
     }
 
-    /// Adds or replaces one topic's queues (217), all of them or none.
+    /// Adds or replaces one topic's queues (REGISTER_TOPIC_IN_NAMESRV), either all of them or none.
     ///
     /// # Errors
     /// [`TopicRefused`]. Java ignores such a request and responds with success, so the caller only logs the error.
@@ -159,13 +161,13 @@ impl Table {
         Ok(())
     }
 
-    /// The broker names that are closed for writes.
+    /// Returns the broker names whose write permission an operator has wiped.
     #[must_use]
     pub fn unwritable(&self) -> BTreeSet<&str> {
         self.unwritable.iter().map(|name| &**name).collect()
     }
 
-    /// Whether an operator has closed a broker name for writes.
+    /// Returns whether an operator has wiped the write permission of a broker name.
     #[must_use]
     pub fn is_unwritable(&self, broker: &str) -> bool {
         self.unwritable.contains(broker)

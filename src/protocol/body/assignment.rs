@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::MessageQueue;
 use super::heartbeat::MessageModel;
 
-/// Java: `QueryAssignmentRequestBody` (400).
+/// Java: `QueryAssignmentRequestBody` (400 QUERY_ASSIGNMENT).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QueryAssignmentRequest {
@@ -55,7 +55,7 @@ pub enum MessageRequestMode {
     Pop,
 }
 
-/// Java: `SetMessageRequestModeRequestBody` (401).
+/// Java: `SetMessageRequestModeRequestBody` (401 SET_MESSAGE_REQUEST_MODE).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SetMessageRequestMode {
@@ -69,7 +69,8 @@ pub struct SetMessageRequestMode {
     pub topic: String,
 }
 
-/// Java: `MessageRequestModeSerializeWrapper` (402), the content of `messageRequestMode.json`.
+/// Java: `MessageRequestModeSerializeWrapper` (402 GET_ALL_MESSAGE_REQUEST_MODE), the content of
+/// `messageRequestMode.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MessageRequestModeTable {

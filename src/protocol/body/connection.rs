@@ -23,13 +23,13 @@ pub struct Connection {
     pub version: i32,
 }
 
-/// Java: `ConsumerConnection` (203).
+/// Java: `ConsumerConnection` (203 GET_CONSUMER_CONNECTION_LIST).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerConnection {
     /// The connections of the group's consumers.
     pub connection_set: Vec<Connection>,
-    /// Where the group starts.
+    /// Where the group starts consuming if it has no consumer offset.
     pub consume_from_where: ConsumeFromWhere,
     /// Pull, push or POP consumption.
     pub consume_type: ConsumeType,
@@ -39,7 +39,7 @@ pub struct ConsumerConnection {
     pub subscription_table: BTreeMap<String, SubscriptionData>,
 }
 
-/// Java: `ProducerConnection` (204).
+/// Java: `ProducerConnection` (204 GET_PRODUCER_CONNECTION_LIST).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProducerConnection {
@@ -47,11 +47,11 @@ pub struct ProducerConnection {
     pub connection_set: Vec<Connection>,
 }
 
-/// Java: `ProducerTableInfo` (328).
+/// Java: `ProducerTableInfo` (328 GET_ALL_PRODUCER_INFO).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProducerTable {
-    /// Members by group.
+    /// The connected producers by producer group.
     pub data: BTreeMap<String, Vec<ProducerInfo>>,
 }
 
@@ -66,7 +66,7 @@ pub struct ProducerInfo {
     pub language: u8,
     /// Time of the last heartbeat.
     pub last_update_timestamp: i64,
-    /// Address.
+    /// The producer's address.
     #[serde(rename = "remoteIP")]
     pub remote_ip: String,
     /// The client's version, as an ordinal of `MQVersion`.

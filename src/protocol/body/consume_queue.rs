@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::heartbeat::SubscriptionData;
 
-/// Java: `QueryConsumeQueueResponseBody` (321).
+/// Java: `QueryConsumeQueueResponseBody` (321 QUERY_CONSUME_QUEUE).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeQueueUnits {

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::route::BrokerMemberGroup;
 
-/// The replicas that may be elected (1001, 1003, 1004, 1008). Java: `SyncStateSet`.
+/// The replicas that may be elected (1001 CONTROLLER_ALTER_SYNC_STATE_SET, 1003 CONTROLLER_REGISTER_BROKER, 1004
+/// CONTROLLER_GET_REPLICA_INFO, 1008 NOTIFY_BROKER_ROLE_CHANGED). Java: `SyncStateSet`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncStateSet {
@@ -16,7 +17,7 @@ pub struct SyncStateSet {
     pub sync_state_set_epoch: i32,
 }
 
-/// Java: `ElectMasterResponseBody` (1002).
+/// Java: `ElectMasterResponseBody` (1002 CONTROLLER_ELECT_MASTER).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ElectMasterBody {
@@ -27,7 +28,8 @@ pub struct ElectMasterBody {
     pub sync_state_set: Vec<i64>,
 }
 
-/// Response to request 1006, whose own body is a list of broker names. Java: `BrokerReplicasInfo`.
+/// Response to request 1006 CONTROLLER_GET_SYNC_STATE_DATA, whose own body is a list of broker names. Java:
+/// `BrokerReplicasInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerReplicasInfo {
@@ -35,7 +37,7 @@ pub struct BrokerReplicasInfo {
     pub replicas_info_table: BTreeMap<String, ReplicasInfo>,
 }
 
-/// One group. Java: `BrokerReplicasInfo.ReplicasInfo`.
+/// The state of one replica group. Java: `BrokerReplicasInfo.ReplicasInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReplicasInfo {
@@ -49,7 +51,7 @@ pub struct ReplicasInfo {
     pub master_broker_id: Option<i64>,
     /// Epoch of the master.
     pub master_epoch: i32,
-    /// The other replicas.
+    /// The replicas that are not in the SyncStateSet.
     pub not_in_sync_replicas: Vec<ReplicaIdentity>,
     /// Epoch of the SyncStateSet.
     pub sync_state_set_epoch: i32,
@@ -61,7 +63,7 @@ pub struct ReplicasInfo {
 pub struct ReplicaIdentity {
     /// Whether the Controller is receiving the replica's heartbeats.
     pub alive: bool,
-    /// Address for clients.
+    /// The remoting address, to which clients connect.
     pub broker_address: String,
     /// The broker id that the Controller assigned to the replica.
     pub broker_id: i64,

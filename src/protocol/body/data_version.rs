@@ -10,16 +10,17 @@ use crate::protocol::ids::Millis;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataVersion {
-    /// Changes since the table was made.
+    /// The number of changes since the table was created.
     pub counter: i64,
-    /// Version of the replicated state, 0 outside of controller mode.
+    /// The state machine version, which orders the tables of successive masters in Controller mode; 0 outside
+    /// Controller mode.
     pub state_version: i64,
     /// Time of the last change in milliseconds.
     pub timestamp: i64,
 }
 
 impl DataVersion {
-    /// The version of a table made at `now`.
+    /// Returns the version of a table created at `now`.
     #[must_use]
     pub fn new(now: Millis) -> DataVersion {
         DataVersion { timestamp: now.0, ..DataVersion::default() }

@@ -22,7 +22,7 @@ pub struct EpochEntryCache {
     pub broker_id: i64,
     /// The broker name.
     pub broker_name: String,
-    /// Cluster.
+    /// The cluster name.
     pub cluster_name: String,
     /// The epochs, oldest first.
     pub epoch_list: Vec<EpochEntry>,

@@ -15,13 +15,13 @@ pub struct SubscriptionGroupConfig {
     pub attributes: BTreeMap<String, String>,
     /// The id of the broker that consumers should pull from.
     pub broker_id: i64,
-    /// Whether the group may consume as broadcast.
+    /// Whether the group may consume in broadcasting mode.
     pub consume_broadcast_enable: bool,
     /// Whether the group may consume.
     pub consume_enable: bool,
     /// Whether the group may start at the first message.
     pub consume_from_min_enable: bool,
-    /// Ordered consumption.
+    /// Whether the group consumes messages in order.
     pub consume_message_orderly: bool,
     /// The time limit for consuming one message, in minutes.
     pub consume_timeout_minute: i32,
@@ -29,13 +29,13 @@ pub struct SubscriptionGroupConfig {
     pub group_name: String,
     /// Delays between retries.
     pub group_retry_policy: GroupRetryPolicy,
-    /// System flag.
+    /// Bit flags for Java's unit mode (multi-site deployments); normally 0.
     pub group_sys_flag: i32,
     /// Whether consumers are notified immediately when the group's membership changes.
     pub notify_consumer_ids_changed_enable: bool,
-    /// Retries before the dead letter queue.
+    /// The maximum number of retries before a message goes to the dead letter queue.
     pub retry_max_times: i32,
-    /// Queues of the retry topic.
+    /// The number of queues of the retry topic.
     pub retry_queue_nums: i32,
     /// Subscriptions set by an administrator.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -123,9 +123,9 @@ impl Default for ExponentialRetryPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SimpleSubscriptionData {
-    /// The expression.
+    /// The filter expression.
     pub expression: String,
-    /// TAG or SQL92.
+    /// The type of the filter expression: TAG or SQL92.
     pub expression_type: String,
     /// Topic.
     pub topic: String,
@@ -133,7 +133,7 @@ pub struct SimpleSubscriptionData {
     pub version: i64,
 }
 
-/// Java: `SubscriptionGroupList` (225).
+/// Java: `SubscriptionGroupList` (225 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SubscriptionGroupList {
@@ -141,19 +141,19 @@ pub struct SubscriptionGroupList {
     pub group_config_list: Vec<SubscriptionGroupConfig>,
 }
 
-/// Java: `SubscriptionGroupWrapper` (201), the content of `subscriptionGroup.json`.
+/// Java: `SubscriptionGroupWrapper` (201 GET_ALL_SUBSCRIPTIONGROUP_CONFIG), the content of `subscriptionGroup.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SubscriptionGroupTable {
     /// Version of the table.
     pub data_version: DataVersion,
-    /// Read prohibitions: maps group, then topic, to a bit set.
+    /// Denied permissions, by group and then by topic. Each value is a bit set, in which one bit forbids reading.
     pub forbidden_table: BTreeMap<String, BTreeMap<String, i32>>,
     /// Groups by name.
     pub subscription_group_table: BTreeMap<String, SubscriptionGroupConfig>,
 }
 
-/// Java: `GroupList` (300).
+/// Java: `GroupList` (300 QUERY_TOPIC_CONSUME_BY_WHO).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GroupList {
@@ -161,7 +161,7 @@ pub struct GroupList {
     pub group_list: BTreeSet<String>,
 }
 
-/// Java: `GroupForbidden` (353).
+/// Java: `GroupForbidden` (353 UPDATE_AND_GET_GROUP_FORBIDDEN).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupForbidden {
@@ -173,7 +173,7 @@ pub struct GroupForbidden {
     pub topic: String,
 }
 
-/// Java: `QuerySubscriptionResponseBody` (345).
+/// Java: `QuerySubscriptionResponseBody` (345 QUERY_SUBSCRIPTION_BY_CONSUMER).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QuerySubscription {

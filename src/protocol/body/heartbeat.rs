@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// Java: `HeartbeatData` (34).
+/// Java: `HeartbeatData` (34 HEART_BEAT).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HeartbeatData {
@@ -13,7 +13,8 @@ pub struct HeartbeatData {
     pub client_id: String,
     /// Consumer groups.
     pub consumer_data_set: Vec<ConsumerData>,
-    /// Hash of the subscriptions; 0 when the client does not use heartbeats of version 2.
+    /// Hash of the subscriptions, which lets later heartbeats omit them (Java's heartbeat V2); 0 if the client does not
+    /// use V2.
     pub heartbeat_fingerprint: i32,
     /// Producer groups.
     pub producer_data_set: Vec<ProducerData>,
@@ -25,7 +26,7 @@ pub struct HeartbeatData {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProducerData {
-    /// Group.
+    /// The group name.
     pub group_name: String,
 }
 
@@ -37,13 +38,13 @@ pub struct ConsumerData {
     pub consume_from_where: ConsumeFromWhere,
     /// Pull, push or POP consumption.
     pub consume_type: ConsumeType,
-    /// Group.
+    /// The group name.
     pub group_name: String,
     /// Clustering or broadcasting.
     pub message_model: MessageModel,
     /// Subscriptions.
     pub subscription_data_set: Vec<SubscriptionData>,
-    /// Java's unit mode flag.
+    /// Whether the client runs in Java's unit mode (multi-site deployments).
     pub unit_mode: bool,
 }
 
@@ -88,7 +89,7 @@ pub enum MessageModel {
     /// One consumer in the group receives each message.
     #[default]
     Clustering,
-    /// Lite topics (5.5).
+    /// Each consumer receives the lite topics that it has subscribed to (since RocketMQ 5.5).
     LiteSelective,
 }
 
@@ -100,11 +101,11 @@ pub struct SubscriptionData {
     pub class_filter_mode: bool,
     /// Java hashes of `tags_set`.
     pub code_set: BTreeSet<i32>,
-    /// TAG or SQL92.
+    /// The type of the filter expression: TAG or SQL92.
     pub expression_type: String,
-    /// The expression.
+    /// The filter expression.
     pub sub_string: String,
-    /// When the subscription was made.
+    /// The subscription's version, which is its creation time in milliseconds.
     pub sub_version: i64,
     /// The tags; empty means all.
     pub tags_set: BTreeSet<String>,
@@ -126,7 +127,7 @@ impl Default for SubscriptionData {
     }
 }
 
-/// Java: `GetConsumerListByGroupResponseBody` (38).
+/// Java: `GetConsumerListByGroupResponseBody` (38 GET_CONSUMER_LIST_BY_GROUP).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerIdList {
@@ -134,7 +135,7 @@ pub struct ConsumerIdList {
     pub consumer_id_list: Vec<String>,
 }
 
-/// Java: `CheckClientRequestBody` (46).
+/// Java: `CheckClientRequestBody` (46 CHECK_CLIENT_CONFIG).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CheckClientRequest {

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::MessageQueue;
 
-/// Lock (41) or unlock (42) these queues. Java: `LockBatchRequestBody`, `UnlockBatchRequestBody`.
+/// A request to lock (41 LOCK_BATCH_MQ) or unlock (42 UNLOCK_BATCH_MQ) queues. Java: `LockBatchRequestBody`,
+/// `UnlockBatchRequestBody`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LockRequest {

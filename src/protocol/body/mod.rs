@@ -1,8 +1,9 @@
-//! Bodies that are JSON (the registration compressed, the timer checkpoint as numbers), one file per subject.
+//! Request and response bodies, one file per subject. They are JSON, except for the compressed form of a broker
+//! registration and the binary timer checkpoint.
 //!
-//! Read with [`json::from_java`](super::json::from_java), written with [`json::to_java`](super::json::to_java). Struct
-//! fields stand in the alphabetical order of their JSON names, which is the order fastjson writes; absent members take
-//! Java's defaults; unknown members are ignored.
+//! Bodies are read with [`json::from_java`](super::json::from_java) and written with
+//! [`json::to_java`](super::json::to_java). Struct fields are declared in the alphabetical order of their JSON names,
+//! which is the order that fastjson writes. Absent members take Java's defaults, and unknown members are ignored.
 
 pub mod assignment;
 pub mod connection;

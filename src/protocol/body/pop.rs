@@ -1,4 +1,8 @@
-//! POP: acknowledgements in batches (200151), and the bodies of the revive topic's records.
+//! Bodies for POP consumption: batch acknowledgements (200151 BATCH_ACK_MESSAGE) and the records of the revive topic.
+//!
+//! A checkpoint records the messages that one pop took from one queue. The broker writes checkpoints and
+//! acknowledgements to the revive topic, and redelivers the messages that are not acknowledged within their invisible
+//! time. A receipt handle identifies one delivery of a message.
 
 use std::borrow::Cow;
 
@@ -14,7 +18,7 @@ use crate::protocol::pop::Source;
 pub struct BatchAckRequest {
     /// The acknowledgements, one entry per checkpoint.
     pub acks: Vec<BatchAck>,
-    /// The broker that the handles name.
+    /// The broker name in the receipt handles.
     pub broker_name: String,
 }
 
@@ -24,7 +28,8 @@ pub struct BatchAckRequest {
 #[serde(default)]
 #[non_exhaustive]
 pub struct BatchAck {
-    /// A bit for each offset from `start` on, the lowest bit of a byte first.
+    /// Bit `n` is set if the message at queue offset `start + n` is acknowledged. Within a byte, the lowest bit comes
+    /// first.
     #[serde(rename = "b", alias = "bitSet", with = "base64_text")]
     pub bits: Vec<u8>,
     /// Consumer group.
@@ -36,7 +41,7 @@ pub struct BatchAck {
     /// The time at which the messages became invisible.
     #[serde(rename = "pt", alias = "popTime")]
     pub pop_time: i64,
-    /// Queue.
+    /// The queue id.
     #[serde(rename = "q", alias = "queueId")]
     pub queue: i32,
     /// Whether the messages are stored in the topic itself or in a retry topic.
@@ -54,7 +59,7 @@ pub struct BatchAck {
 }
 
 impl BatchAck {
-    /// The messages that are acknowledged.
+    /// Returns the queue offsets of the acknowledged messages.
     pub fn offsets(&self) -> impl Iterator<Item = QueueOffset> {
         let bytes = (0..).step_by(8).zip(&self.bits).filter(|(_, byte)| **byte != 0);
         let set =
@@ -88,7 +93,7 @@ pub(crate) struct ReviveBody<'a> {
     /// The queue offsets that a batch ack acknowledges.
     #[serde(rename = "aol", alias = "ackOffsetList", skip_serializing_if = "Vec::is_empty")]
     pub all_acked: Vec<i64>,
-    /// A bit for each message of a checkpoint that was acknowledged before it was written.
+    /// A bit set of the checkpoint's messages that were already acknowledged when the checkpoint was written.
     #[serde(rename = "bm", skip_serializing_if = "Option::is_none")]
     pub acked_bits: Option<i32>,
     #[serde(rename = "bn", alias = "brokerName")]
@@ -127,7 +132,8 @@ pub(crate) struct CheckpointExtras<'a> {
     /// The location to which each message was copied before its commit log file was deleted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<Option<i64>>,
-    /// The ordered message was acknowledged, but an earlier one was not yet.
+    /// For ordered consumption: the message was acknowledged, but the acknowledgement takes effect only once an earlier
+    /// message is acknowledged too.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deferred: bool,
     /// The queue offset at which the group continues to pop.

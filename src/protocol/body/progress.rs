@@ -8,7 +8,7 @@ use super::MessageQueue;
 use super::data_version::DataVersion;
 use crate::protocol::json::object_keys;
 
-/// Java: `ConsumeStats` (208).
+/// Java: `ConsumeStats` (208 GET_CONSUME_STATS).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeStats {
@@ -23,17 +23,17 @@ pub struct ConsumeStats {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct OffsetWrapper {
-    /// One past the last message.
+    /// The queue's max offset, one past its last message.
     pub broker_offset: i64,
-    /// First message not consumed yet.
+    /// The consumer offset: the queue offset of the first message that has not been consumed.
     pub consumer_offset: i64,
     /// Store time of the message consumed last.
     pub last_timestamp: i64,
-    /// First message not pulled yet.
+    /// The queue offset of the first message that has not been pulled.
     pub pull_offset: i64,
 }
 
-/// Java: `ConsumeStatsList` (317).
+/// Java: `ConsumeStatsList` (317 GET_BROKER_CONSUME_STATS).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeStatsList {
@@ -41,13 +41,13 @@ pub struct ConsumeStatsList {
     pub broker_addr: String,
     /// One single-entry map per group, from the group name to its statistics for each topic.
     pub consume_stats_list: Vec<BTreeMap<String, Vec<ConsumeStats>>>,
-    /// Messages not consumed.
+    /// The total lag: the number of messages that have not been consumed.
     pub total_diff: i64,
-    /// Messages pulled and not consumed.
+    /// The number of messages that have been pulled but not consumed.
     pub total_inflight_diff: i64,
 }
 
-/// Java: `ResetOffsetBody` (220, 222).
+/// Java: `ResetOffsetBody` (220 RESET_CONSUMER_CLIENT_OFFSET, 222 INVOKE_BROKER_TO_RESET_OFFSET).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResetOffsetBody {
@@ -56,7 +56,7 @@ pub struct ResetOffsetBody {
     pub offset_table: BTreeMap<MessageQueue, i64>,
 }
 
-/// Java: `ResetOffsetBodyForC` (220 to C++ clients).
+/// The form of an offset reset (220 RESET_CONSUMER_CLIENT_OFFSET) that C++ clients expect. Java: `ResetOffsetBodyForC`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResetOffsetBodyForC {
@@ -90,13 +90,13 @@ impl From<&ResetOffsetBody> for ResetOffsetBodyForC {
     }
 }
 
-/// Java: `GetConsumerStatusBody` (221, 223).
+/// Java: `GetConsumerStatusBody` (221 GET_CONSUMER_STATUS_FROM_CLIENT, 223 INVOKE_BROKER_TO_GET_CONSUMER_STATUS).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerStatusBody {
-    /// The consumer offsets of each client (223).
+    /// The consumer offsets of each client (223 INVOKE_BROKER_TO_GET_CONSUMER_STATUS).
     pub consumer_table: BTreeMap<String, QueueOffsets>,
-    /// The consumer offset of each queue (221).
+    /// The consumer offset of each queue (221 GET_CONSUMER_STATUS_FROM_CLIENT).
     pub message_queue_table: QueueOffsets,
 }
 
@@ -105,33 +105,33 @@ pub struct ConsumerStatusBody {
 #[serde(transparent)]
 pub struct QueueOffsets(#[serde(with = "object_keys")] pub BTreeMap<MessageQueue, i64>);
 
-/// Java: `ConsumerOffsetSerializeWrapper` (43), the content of `consumerOffset.json`.
+/// Java: `ConsumerOffsetSerializeWrapper` (43 GET_ALL_CONSUMER_OFFSET), the content of `consumerOffset.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerOffsetTable {
     /// Version of the table.
     pub data_version: DataVersion,
-    /// `topic@group` to queue to offset.
+    /// Maps `topic@group`, then queue id, to the consumer offset.
     pub offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
-    /// Pull offsets, keyed like `offset_table` (5.5).
+    /// Pull offsets, keyed like `offset_table` (since RocketMQ 5.5).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pull_offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
 }
 
-/// Java: `DelayOffsetSerializeWrapper` (45), the content of `delayOffset.json`.
+/// Java: `DelayOffsetSerializeWrapper` (45 GET_ALL_DELAY_OFFSET), the content of `delayOffset.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DelayOffsetTable {
     /// Version of the table.
     pub data_version: DataVersion,
-    /// Delay level (from 1) to queue offset.
+    /// Maps each delay level (counted from 1) to the queue offset of its next message to deliver.
     pub offset_table: BTreeMap<i32, i64>,
 }
 
-/// Java: `QueryCorrectionOffsetBody` (308).
+/// Java: `QueryCorrectionOffsetBody` (308 QUERY_CORRECTION_OFFSET).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CorrectionOffsets {
-    /// Queue to offset.
+    /// Maps queue id to consumer offset.
     pub correction_offsets: BTreeMap<i32, i64>,
 }

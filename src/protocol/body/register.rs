@@ -1,12 +1,12 @@
-//! The body of a registration (103), as JSON or compressed (`RegisterBrokerBody`).
+//! The body of a broker's registration (103 REGISTER_BROKER), as JSON or compressed (Java: `RegisterBrokerBody`).
 //!
 //! ```text
 //! zlib of: length i32, DataVersion JSON | topics i32, (length i32, "name read write perm FILTER_TYPE {attributes}")*
 //!   | length i32, filter servers JSON | from version 5.0.0 on: mappings i32, (length i32, TopicQueueMappingInfo JSON)*
 //! ```
 //!
-//! Invariant: at most [`INFLATED_MAX`] bytes come out of a compressed body, and no length in it is believed before its
-//! bytes are there.
+//! Invariants: a compressed body is decompressed to at most [`INFLATED_MAX`] bytes, and every length in it is checked
+//! against the available bytes before it is used.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -21,14 +21,14 @@ use super::topic::{TopicConfig, TopicConfigAndMapping, TopicFilterType};
 use crate::protocol::codes::version;
 use crate::protocol::json::{self, JsonError};
 
-/// Most bytes of a registration after decompression: 64 MiB, some 500,000 topics.
+/// Maximum size of a registration after decompression: 64 MiB, enough for about 500,000 topics.
 pub const INFLATED_MAX: u64 = 64 << 20;
 
 /// Java: `RegisterBrokerBody`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RegisterBrokerBody {
-    /// Addresses of filter servers; empty today.
+    /// Addresses of filter servers, an obsolete feature. Current brokers send none.
     pub filter_server_list: Vec<String>,
     /// The topics.
     pub topic_config_serialize_wrapper: TopicConfigAndMapping,
@@ -43,16 +43,16 @@ pub enum RegisterError {
     /// The zlib data is invalid.
     #[error("compressed registration: {0}")]
     Inflate(std::io::Error),
-    /// More than [`INFLATED_MAX`].
+    /// The decompressed body is larger than [`INFLATED_MAX`].
     #[error("compressed registration: more than {limit} bytes")]
     TooLong {
-        /// Most bytes, [`INFLATED_MAX`].
+        /// The limit in bytes, [`INFLATED_MAX`].
         limit: u64,
     },
     /// A part does not end within the body.
     #[error("compressed registration: {part} of length {length} with {left} bytes left")]
     Length {
-        /// Which part.
+        /// The name of the part.
         part: &'static str,
         /// The length as read.
         length: i32,
@@ -65,10 +65,11 @@ pub enum RegisterError {
 }
 
 impl RegisterBrokerBody {
-    /// Reads a body of a broker of `sender_version`; an empty body is an empty registration, as in Java.
+    /// Decodes a body sent by a broker whose `MQVersion` ordinal is `sender_version`. As in Java, an empty body is an
+    /// empty registration.
     ///
     /// # Errors
-    /// The body cannot be read; the broker gets code 1.
+    /// The body is malformed. The NameServer then responds with `SYSTEM_ERROR`.
     pub fn decode(body: &[u8], compressed: bool, sender_version: i32) -> Result<RegisterBrokerBody, RegisterError> {
         if body.is_empty() {
             return Ok(RegisterBrokerBody::default());
@@ -86,7 +87,7 @@ impl RegisterBrokerBody {
         json::to_java(self)
     }
 
-    /// Writes the compressed form; `order` and `topicSysFlag` of topics are not in it.
+    /// Encodes the compressed form, which omits each topic's `order` and `topicSysFlag`.
     ///
     /// # Errors
     /// A part is longer than 2 GiB.
@@ -167,7 +168,7 @@ impl<'p> PartReader<'p> {
     }
 }
 
-/// `TopicConfig.encode`.
+/// Formats a topic as one line, like Java's `TopicConfig.encode`.
 fn topic_line(topic: &TopicConfig) -> String {
     let attributes = String::from_utf8_lossy(&json::to_java(&topic.attributes)).into_owned();
     let TopicConfig { topic_name, read_queue_nums, write_queue_nums, perm, topic_filter_type, .. } = topic;

@@ -14,7 +14,7 @@ use super::static_topic::TopicQueueMappingInfo;
 pub struct TopicRouteData {
     /// Brokers that have the topic.
     pub broker_datas: Vec<BrokerData>,
-    /// Address to filter servers; empty today.
+    /// Maps broker address to filter servers. That feature is obsolete, so the table is empty.
     pub filter_server_table: BTreeMap<String, Vec<String>>,
     /// The ordered topic configuration, `broker:queues;...`. It must be absent unless set, because Java's static topics
     /// rely on that.
@@ -22,12 +22,12 @@ pub struct TopicRouteData {
     pub order_topic_conf: Option<String>,
     /// Queues by broker.
     pub queue_datas: Vec<QueueData>,
-    /// Static topics.
+    /// The queue mappings by broker name, if the topic is a static topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_queue_mapping_by_broker: Option<BTreeMap<String, TopicQueueMappingInfo>>,
 }
 
-/// Java: `BrokerData`: the brokers of one name.
+/// A master and its slaves, which share one broker name. Java: `BrokerData`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerData {
@@ -35,11 +35,11 @@ pub struct BrokerData {
     pub broker_addrs: BTreeMap<i64, String>,
     /// The broker name.
     pub broker_name: String,
-    /// Cluster.
+    /// The cluster name.
     pub cluster: String,
     /// Whether a slave may act as master.
     pub enable_acting_master: bool,
-    /// Zone.
+    /// The name of the broker's zone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone_name: Option<String>,
 }
@@ -50,23 +50,23 @@ pub struct BrokerData {
 pub struct QueueData {
     /// Name of the broker.
     pub broker_name: String,
-    /// Bits 4 read, 2 write, 1 inherit.
+    /// Permission bits: 4 is readable, 2 is writable, 1 lets auto-created topics inherit these settings.
     pub perm: i32,
     /// The number of read queues.
     pub read_queue_nums: i32,
-    /// System flag.
+    /// Bit flags for Java's unit mode (multi-site deployments); normally 0.
     pub topic_sys_flag: i32,
     /// The number of write queues.
     pub write_queue_nums: i32,
 }
 
-/// Java: `ClusterInfo` (106).
+/// Java: `ClusterInfo` (106 GET_BROKER_CLUSTER_INFO).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterInfo {
     /// Brokers by name.
     pub broker_addr_table: BTreeMap<String, BrokerData>,
-    /// Names by cluster.
+    /// The broker names of each cluster.
     pub cluster_addr_table: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -78,11 +78,11 @@ pub struct BrokerMemberGroup {
     pub broker_addrs: BTreeMap<i64, String>,
     /// The broker name.
     pub broker_name: String,
-    /// Cluster.
+    /// The cluster name.
     pub cluster: String,
 }
 
-/// Java: `GetBrokerMemberGroupResponseBody` (901).
+/// Java: `GetBrokerMemberGroupResponseBody` (901 GET_BROKER_MEMBER_GROUP).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerMemberGroupBody {

@@ -10,17 +10,17 @@ use serde::{Deserialize, Serialize};
 pub struct TopicQueueMappingInfo {
     /// Broker that holds these queues.
     pub bname: Option<String>,
-    /// Logical queue to physical queue.
+    /// Maps each logical queue id to its current physical queue id.
     pub curr_id_map: BTreeMap<i32, i32>,
     /// Whether the data is out of date.
     pub dirty: bool,
     /// Version of the mapping.
     pub epoch: i64,
-    /// `__global__` unless the topic is mapped within another scope.
+    /// The scope (a set of clusters) in which logical queue ids are unique; `__global__` by default.
     pub scope: String,
     /// Topic.
     pub topic: Option<String>,
-    /// Logical queues of the topic.
+    /// The total number of logical queues of the topic.
     pub total_queues: i32,
 }
 
@@ -44,7 +44,7 @@ impl Default for TopicQueueMappingInfo {
 pub struct TopicQueueMappingDetail {
     /// Broker that holds these queues.
     pub bname: Option<String>,
-    /// Logical queue to physical queue.
+    /// Maps each logical queue id to its current physical queue id.
     pub curr_id_map: BTreeMap<i32, i32>,
     /// Whether the data is out of date.
     pub dirty: bool,
@@ -52,11 +52,11 @@ pub struct TopicQueueMappingDetail {
     pub epoch: i64,
     /// The history of physical queues for each logical queue.
     pub hosted_queues: BTreeMap<i32, Vec<LogicQueueMappingItem>>,
-    /// `__global__` unless the topic is mapped within another scope.
+    /// The scope (a set of clusters) in which logical queue ids are unique; `__global__` by default.
     pub scope: String,
     /// Topic.
     pub topic: Option<String>,
-    /// Logical queues of the topic.
+    /// The total number of logical queues of the topic.
     pub total_queues: i32,
 }
 
@@ -81,16 +81,16 @@ impl Default for TopicQueueMappingDetail {
 pub struct LogicQueueMappingItem {
     /// Broker.
     pub bname: Option<String>,
-    /// End of the physical offsets, -1 while open.
+    /// The offset in the physical queue at which this mapping ends; -1 while it is still in use.
     pub end_offset: i64,
-    /// Generation.
+    /// The generation, which increases each time the logical queue moves.
     #[serde(rename = "gen")]
     pub generation: i32,
-    /// First logical offset.
+    /// The offset in the logical queue at which this mapping starts.
     pub logic_offset: i64,
     /// Physical queue.
     pub queue_id: i32,
-    /// First physical offset.
+    /// The offset in the physical queue at which this mapping starts.
     pub start_offset: i64,
     /// The time at which this mapping ended; -1 if unknown.
     pub time_of_end: i64,

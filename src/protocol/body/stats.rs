@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Java: `KVTable` (28, 103, 219).
+/// Java: `KVTable` (28 GET_BROKER_RUNTIME_INFO, 103 REGISTER_BROKER, 219 GET_KVLIST_BY_NAMESPACE).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KvTable {
@@ -12,7 +12,7 @@ pub struct KvTable {
     pub table: BTreeMap<String, String>,
 }
 
-/// Java: `BrokerStatsData` (315).
+/// Java: `BrokerStatsData` (315 VIEW_BROKER_STATS_DATA).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerStatsData {
@@ -36,7 +36,7 @@ pub struct BrokerStatsItem {
     pub tps: f64,
 }
 
-/// Java: `HARuntimeInfo` (907).
+/// Java: `HARuntimeInfo` (907 GET_BROKER_HA_STATUS).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HaRuntimeInfo {

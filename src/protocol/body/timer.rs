@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::data_version::DataVersion;
 use crate::protocol::ids::Millis;
 
-/// A broker's progress with timer messages (60). Java: `TimerCheckpoint.encode`, which is 7 big-endian 64-bit numbers
-/// and not JSON.
+/// A broker's progress with timer messages (60 GET_TIMER_CHECK_POINT). Java: `TimerCheckpoint.encode`, which is 7
+/// big-endian 64-bit numbers and not JSON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimerCheckpoint {
     /// All messages due up to this time have been delivered.
@@ -46,7 +46,7 @@ impl TimerCheckpoint {
     }
 }
 
-/// Timer messages that wait, by topic (61). Java: `TimerMetricsSerializeWrapper`.
+/// The numbers of pending timer messages by topic (61 GET_TIMER_METRICS). Java: `TimerMetricsSerializeWrapper`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TimerMetrics {

@@ -16,17 +16,17 @@ use crate::protocol::sys_flag::perm;
 pub struct TopicConfig {
     /// Attributes, such as `message.type`.
     pub attributes: BTreeMap<String, String>,
-    /// Ordered topic.
+    /// Whether the topic is an ordered topic.
     pub order: bool,
-    /// Bits 4 read, 2 write, 1 inherit.
+    /// Permission bits: 4 is readable, 2 is writable, 1 lets auto-created topics inherit these settings.
     pub perm: i32,
     /// The number of read queues.
     pub read_queue_nums: i32,
-    /// Kind of tags.
+    /// Whether a message has one tag or several.
     pub topic_filter_type: TopicFilterType,
     /// The topic name.
     pub topic_name: String,
-    /// System flag.
+    /// Bit flags for Java's unit mode (multi-site deployments); normally 0.
     pub topic_sys_flag: i32,
     /// The number of write queues.
     pub write_queue_nums: i32,
@@ -69,7 +69,7 @@ impl TopicFilterType {
         }
     }
 
-    /// The type of a Java name.
+    /// Parses a Java enum name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<TopicFilterType> {
         match name {
@@ -80,7 +80,7 @@ impl TopicFilterType {
     }
 }
 
-/// Java: `CreateTopicListRequestBody` (18).
+/// Java: `CreateTopicListRequestBody` (18 UPDATE_AND_CREATE_TOPIC_LIST).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicConfigList {
@@ -98,7 +98,7 @@ pub struct TopicConfigTable {
     pub topic_config_table: BTreeMap<String, TopicConfig>,
 }
 
-/// Java: `TopicConfigAndMappingSerializeWrapper` (21, 103).
+/// Java: `TopicConfigAndMappingSerializeWrapper` (21 GET_ALL_TOPIC_CONFIG, 103 REGISTER_BROKER).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicConfigAndMapping {
@@ -108,13 +108,13 @@ pub struct TopicConfigAndMapping {
     pub mapping_data_version: DataVersion,
     /// Topics by name.
     pub topic_config_table: BTreeMap<String, TopicConfig>,
-    /// Mappings with history, for brokers.
+    /// The static-topic mappings with their history, which brokers read.
     pub topic_queue_mapping_detail_map: BTreeMap<String, TopicQueueMappingDetail>,
-    /// Mappings, for NameServers.
+    /// The static-topic mappings without history, which NameServers read.
     pub topic_queue_mapping_info_map: BTreeMap<String, TopicQueueMappingInfo>,
 }
 
-/// Java: `TopicConfigAndQueueMapping` (351).
+/// Java: `TopicConfigAndQueueMapping` (351 GET_TOPIC_CONFIG).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicConfigAndDetail {
     /// The topic's configuration, flattened into the same JSON object.
@@ -125,7 +125,8 @@ pub struct TopicConfigAndDetail {
     pub mapping_detail: Option<TopicQueueMappingDetail>,
 }
 
-/// Java: `TopicList` (206, 224, 304, 305, 343).
+/// Java: `TopicList` (206 GET_ALL_TOPIC_LIST_FROM_NAMESERVER, 224 GET_TOPICS_BY_CLUSTER, 304
+/// GET_SYSTEM_TOPIC_LIST_FROM_NS, 305 GET_SYSTEM_TOPIC_LIST_FROM_BROKER, 343 QUERY_TOPICS_BY_CONSUMER).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicList {
@@ -136,7 +137,7 @@ pub struct TopicList {
     pub topic_list: BTreeSet<String>,
 }
 
-/// Java: `TopicStatsTable` (202).
+/// Java: `TopicStatsTable` (202 GET_TOPIC_STATS_INFO).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicStatsTable {
@@ -153,13 +154,13 @@ pub struct TopicStatsTable {
 pub struct TopicOffset {
     /// Store time of the last message; 0 when there is none.
     pub last_update_timestamp: i64,
-    /// One past the last message.
+    /// The queue's max offset, one past its last message.
     pub max_offset: i64,
     /// The queue offset of the oldest retained message.
     pub min_offset: i64,
 }
 
-/// Java: `QueryConsumeTimeSpanBody` (303).
+/// Java: `QueryConsumeTimeSpanBody` (303 QUERY_CONSUME_TIME_SPAN).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeTimeSpan {
@@ -173,7 +174,7 @@ pub struct ConsumeTimeSpan {
 pub struct QueueTimeSpan {
     /// Store time of the message consumed last.
     pub consume_time_stamp: i64,
-    /// Milliseconds the group is behind.
+    /// How far the group lags behind, in milliseconds.
     pub delay_time: i64,
     /// Store time of the last message.
     pub max_time_stamp: i64,

@@ -17,7 +17,8 @@ use crate::protocol::record::{BodyCrc, RecordError, RecordView};
 
 /// Bytes before the body.
 pub(crate) const HEADER_BYTES: usize = 48;
-/// Size of the end-of-file filler's two fields. At least this many bytes are always left at the end of a file.
+/// Size of the two fields of the blank, which is the filler that ends a file. At least this many bytes are always left
+/// at the end of a file.
 const BLANK_BYTES: usize = 8;
 
 const MAGIC_BLANK: i32 = -1;
@@ -63,13 +64,13 @@ impl Entry<'_> {
 pub(crate) enum ParsedEntry<'a> {
     /// A valid entry that follows the previous one.
     Entry(Entry<'a>),
-    /// The file ends here.
+    /// The end-of-file filler, which Java calls a blank: no more entries follow in this file.
     Blank,
     /// Zeros: nothing was written at this position.
     Unwritten,
     /// The bytes end before the entry does.
     Incomplete {
-        /// Bytes that must be there to decide.
+        /// The number of bytes needed to continue parsing.
         needed: usize,
     },
     /// The bytes are corrupt.
@@ -113,7 +114,7 @@ pub enum EntryCorruption {
         /// Term of this entry.
         term: i64,
     },
-    /// A filler that does not end with its file.
+    /// The length of the end-of-file filler does not match the rest of the file.
     #[error("the end-of-file marker states {stated} remaining bytes, but {remaining} remain")]
     Blank {
         /// The remaining bytes according to the filler.

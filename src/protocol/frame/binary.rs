@@ -5,8 +5,8 @@
 //!   ( name length i16, name | value length i32, value )*
 //! ```
 //!
-//! An empty remark reads back as none, as in Java. An empty value stays an empty value here (Java reads null), because
-//! the signature of a request covers it as "".
+//! An empty remark is decoded as `None`, as in Java. An empty field value is decoded as an empty string (Java decodes
+//! it as null), because the client included it as "" in the request's ACL signature.
 
 use bytes::{BufMut, BytesMut};
 

@@ -18,7 +18,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::command::{Body, Command, Serialization};
 
-/// Longest frame in bytes, its length word included: `com.rocketmq.remoting.frameMaxLength` of Java's decoder.
+/// Maximum size of a frame in bytes, including its length field. It matches Java's
+/// `com.rocketmq.remoting.frameMaxLength`.
 pub const MAX_FRAME: usize = 16_777_216;
 
 /// Maximum number of header fields in a frame. Java has no limit; stock clients send about twenty.
@@ -62,7 +63,7 @@ pub enum FrameError {
     /// A length inside the binary header points outside of it.
     #[error("binary header: {field} of {length} bytes with {left} bytes left")]
     BinaryLength {
-        /// What the length belongs to.
+        /// The name of the field whose length is invalid.
         field: &'static str,
         /// The length as read.
         length: i32,
@@ -72,7 +73,7 @@ pub enum FrameError {
     /// Text of the binary header is not UTF-8.
     #[error("binary header: {field} is not UTF-8")]
     NotUtf8 {
-        /// Which text.
+        /// The name of the field that is not UTF-8.
         field: &'static str,
     },
     /// More than [`MAX_EXT_FIELDS`] header fields.
@@ -80,12 +81,12 @@ pub enum FrameError {
     TooManyFields,
 }
 
-/// Takes the first frame off `input`: `None` when it is not complete yet.
+/// Removes the first frame from `input` and decodes it, or returns `None` if the frame is incomplete.
 ///
 /// The body shares the buffer of `input`. After an error `input` is unchanged.
 ///
 /// # Errors
-/// [`FrameError`] when the bytes can never become a frame, however many follow.
+/// [`FrameError`] if the bytes are not the start of a valid frame.
 pub fn decode(input: &mut BytesMut) -> Result<Option<Command>, FrameError> {
     let Some(length) = frame_length(input)? else {
         return Ok(None);
@@ -184,7 +185,7 @@ pub fn encode_head(command: &Command, out: &mut BytesMut) {
     out[start + 4..start + PREFIX_BYTES].copy_from_slice(&word.to_be_bytes());
 }
 
-/// Appends the whole frame, body included: for clients and tests, which send one piece.
+/// Appends the whole frame, including a copy of the body. Clients and tests use it to send a frame as one buffer.
 pub fn encode(command: &Command, out: &mut BytesMut) {
     encode_head(command, out);
     for piece in command.body.pieces() {

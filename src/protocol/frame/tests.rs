@@ -31,7 +31,7 @@ fn check_round_trip(command: &Command) {
     assert_eq!(decode(&mut bytes), Ok(None));
 }
 
-/// A frame with this header and no body.
+/// Builds a frame with this header and no body. `kind` is the serialize type: 0 for JSON, 1 for binary.
 fn frame(kind: u8, header: &[u8]) -> BytesMut {
     let mut bytes = BytesMut::new();
     bytes.put_u32(4 + header.len() as u32);

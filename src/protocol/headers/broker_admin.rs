@@ -15,15 +15,15 @@ header! {
     /// A NameServer's notification that the smallest broker id in a replica group has changed (905
     /// NOTIFY_MIN_BROKER_ID_CHANGE).
     MinBrokerIdChange<'a> = "NotifyMinBrokerIdChangeRequestHeader" {
-        /// Smallest id now.
+        /// The new smallest broker id.
         min_broker_id: Option<BrokerId> => "minBrokerId",
-        /// Name of the brokers.
+        /// The broker name of the replica group.
         broker_name: Option<&'a str> => "brokerName",
-        /// Address of the smallest id.
+        /// The address of the broker with the smallest id.
         min_broker_address: Option<&'a str> => "minBrokerAddr",
         /// Address of the broker that left.
         offline_broker_address: Option<&'a str> => "offlineBrokerAddr",
-        /// HA address of the smallest id.
+        /// The HA address of the broker with the smallest id.
         ha_broker_address: Option<&'a str> => "haBrokerAddr",
     }
 }

@@ -1,5 +1,5 @@
-//! Headers for client registration and for a broker's requests to clients (request codes 34, 35, 38, 40, 220, 221, 307,
-//! 309).
+//! Headers for client heartbeats and unregistration, for listing a group's consumers, and for the requests that a
+//! broker sends to clients.
 
 use super::header;
 use crate::protocol::ids::Millis;
@@ -16,19 +16,19 @@ header! {
 }
 
 header! {
-    /// A client leaves (35 UNREGISTER_CLIENT).
+    /// Unregisters a client from its groups (35 UNREGISTER_CLIENT).
     UnregisterClientRequest<'a> = "UnregisterClientRequestHeader" {
         /// Client id.
         client_id: &'a str => "clientID",
-        /// Producer group it leaves.
+        /// The producer group that the client leaves.
         producer_group: Option<&'a str> => "producerGroup",
-        /// Consumer group it leaves.
+        /// The consumer group that the client leaves.
         consumer_group: Option<&'a str> => "consumerGroup",
     }
 }
 
 header! {
-    /// A consumer group: 38 GET_CONSUMER_LIST_BY_GROUP, 40 NOTIFY_CONSUMER_IDS_CHANGED, 203
+    /// A request that names only a consumer group: 38 GET_CONSUMER_LIST_BY_GROUP, 40 NOTIFY_CONSUMER_IDS_CHANGED, 203
     /// GET_CONSUMER_CONNECTION_LIST.
     ConsumerGroupRequest<'a> = "GetConsumerListByGroupRequestHeader, NotifyConsumerIdsChangedRequestHeader, \
          GetConsumerConnectionListRequestHeader" {
@@ -44,16 +44,16 @@ header! {
         topic: &'a str => "topic",
         /// Consumer group.
         group: &'a str => "group",
-        /// The time that was asked for.
+        /// The time to which the offsets are reset.
         timestamp: Millis => "timestamp",
-        /// Whether offsets may go back.
+        /// Whether offsets may also move forwards. Without it, a reset only moves them back.
         is_force: bool => "isForce",
     }
 }
 
 header! {
     /// Requests current offsets from a consumer (221 GET_CONSUMER_STATUS_FROM_CLIENT), or those of a group's consumers
-    /// through a broker (223).
+    /// through a broker (223 INVOKE_BROKER_TO_GET_CONSUMER_STATUS).
     ConsumerStatusRequest<'a> = "GetConsumerStatusRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
@@ -77,8 +77,8 @@ header! {
 }
 
 header! {
-    /// Let one consumer consume one message (309 CONSUME_MESSAGE_DIRECTLY); the broker adds the record as body and
-    /// forwards it.
+    /// Makes one consumer consume one message (309 CONSUME_MESSAGE_DIRECTLY). The broker adds the record as the body
+    /// and forwards the request to the consumer.
     ConsumeDirectlyRequest<'a> = "ConsumeMessageDirectlyResultRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",

@@ -1,4 +1,4 @@
-//! Headers of the container's own port (request codes 902 and 903).
+//! Headers of the requests that add a broker to a container or remove one. They are sent to the container's own port.
 
 use super::header;
 use crate::protocol::ids::BrokerId;
@@ -16,7 +16,7 @@ header! {
     RemoveBrokerRequest<'a> = "RemoveBrokerRequestHeader" {
         /// The broker name.
         broker_name: &'a str => "brokerName",
-        /// Cluster.
+        /// The cluster name.
         broker_cluster_name: &'a str => "brokerClusterName",
         /// The broker id.
         broker_id: BrokerId => "brokerId",

@@ -1,14 +1,14 @@
-//! Requests to a Controller (1001 to 1013), and its notice to brokers (1008). Heartbeats (904) have the header of
-//! `namesrv.rs`.
+//! Headers of requests to a Controller (codes 1001 to 1013), and of its role change notification to brokers (1008). A
+//! broker's heartbeat (904) uses `BrokerHeartbeatRequest` in `namesrv.rs`.
 
 use super::header;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
 header! {
-    /// A master's request to change the SyncStateSet (1001). The body is the new set, with the epoch of the set that it
-    /// replaces.
+    /// A master's request to change the SyncStateSet (1001 CONTROLLER_ALTER_SYNC_STATE_SET). The body is the new set,
+    /// with the epoch of the set that it replaces.
     AlterSyncStateSetRequest<'a> = "AlterSyncStateSetRequestHeader" {
-        /// Name of the group.
+        /// The broker name, which identifies the replica group.
         broker_name: &'a str => "brokerName",
         /// The broker id of the requesting master.
         master_id: BrokerId => "masterBrokerId",
@@ -18,7 +18,7 @@ header! {
 }
 
 header! {
-    /// Response to 1001; the body is the new SyncStateSet.
+    /// Response to 1001 CONTROLLER_ALTER_SYNC_STATE_SET; the body is the new SyncStateSet.
     AlterSyncStateSetResponse = "AlterSyncStateSetResponseHeader" {
         /// The epoch of the new SyncStateSet.
         sync_state_set_epoch: i32 => "newSyncStateSetEpoch",
@@ -26,12 +26,12 @@ header! {
 }
 
 header! {
-    /// Requests a master election (1002), from a replica or an operator. The response has [`MasterInfo`] and an
-    /// `ElectMasterBody`.
+    /// Requests a master election (1002 CONTROLLER_ELECT_MASTER), from a replica or an operator. The response has
+    /// [`MasterInfo`] and an `ElectMasterBody`.
     ElectMasterRequest<'a> = "ElectMasterRequestHeader" {
-        /// Cluster.
+        /// The cluster name.
         cluster_name: Option<&'a str> => "clusterName",
-        /// Name of the group.
+        /// The broker name, which identifies the replica group.
         broker_name: &'a str => "brokerName",
         /// The requesting replica, or the replica to elect.
         broker_id: Option<BrokerId> => "brokerId",
@@ -41,30 +41,32 @@ header! {
 }
 
 header! {
-    /// Registers a replica's address (1003). The response has [`MasterInfo`] and the SyncStateSet.
+    /// Registers a replica's address (1003 CONTROLLER_REGISTER_BROKER). The response has [`MasterInfo`] and the
+    /// SyncStateSet.
     RegisterReplicaRequest<'a> = "RegisterBrokerToControllerRequestHeader" {
-        /// Cluster.
+        /// The cluster name.
         cluster_name: &'a str => "clusterName",
-        /// Name of the group.
+        /// The broker name, which identifies the replica group.
         broker_name: &'a str => "brokerName",
-        /// The broker id that the replica obtained with request 1013.
+        /// The broker id that the replica obtained with request 1013 CONTROLLER_APPLY_BROKER_ID.
         broker_id: BrokerId => "brokerId",
-        /// Address for clients.
+        /// The remoting address, to which clients connect.
         broker_address: &'a str => "brokerAddress",
     }
 }
 
 header! {
-    /// Queries the master of a group (1004). The response has [`MasterInfo`] and the SyncStateSet.
+    /// Queries the master of a group (1004 CONTROLLER_GET_REPLICA_INFO). The response has [`MasterInfo`] and the
+    /// SyncStateSet.
     ReplicaInfoRequest<'a> = "GetReplicaInfoRequestHeader" {
-        /// Name of the group.
+        /// The broker name, which identifies the replica group.
         broker_name: &'a str => "brokerName",
     }
 }
 
 header! {
-    /// The current master, in the responses to 1002, 1003 and 1004 and in the notification to brokers (1008). Java
-    /// omits unknown values.
+    /// The current master, as reported in the responses to an election (1002), a registration (1003) and a replica
+    /// query (1004), and in the role change notification (1008). Java omits unknown values.
     MasterInfo<'a> = "ElectMasterResponseHeader, NotifyBrokerRoleChangedRequestHeader" {
         /// The master's broker id; absent while there is no master.
         master_id: Option<BrokerId> => "masterBrokerId",
@@ -94,11 +96,11 @@ header! {
 }
 
 header! {
-    /// Deletes the metadata of some replicas or of a whole group (1011).
+    /// Deletes the metadata of some replicas or of a whole group (1011 CLEAN_BROKER_DATA).
     CleanBrokerDataRequest<'a> = "CleanControllerBrokerDataRequestHeader" {
-        /// Cluster.
+        /// The cluster name.
         cluster_name: Option<&'a str> => "clusterName",
-        /// Name of the group.
+        /// The broker name, which identifies the replica group.
         broker_name: &'a str => "brokerName",
         /// The ids of the replicas to delete, such as `1;2`; absent for the whole group.
         broker_ids: Option<&'a str> => "brokerControllerIdsToClean",
@@ -108,12 +110,12 @@ header! {
 }
 
 header! {
-    /// Identifies a replica group in the request for its next free id (1012), and in the responses to 1003, 1012 and
-    /// 1013.
+    /// Identifies a replica group. It is the header of the request for the next free broker id (1012), and part of the
+    /// responses to that request, to a registration (1003) and to an application for an id (1013).
     GroupName<'a> = "GetNextBrokerIdRequestHeader, ApplyBrokerIdResponseHeader" {
-        /// Cluster.
+        /// The cluster name.
         cluster_name: &'a str => "clusterName",
-        /// Name of the group.
+        /// The broker name, which identifies the replica group.
         broker_name: &'a str => "brokerName",
     }
 }
@@ -127,15 +129,16 @@ header! {
 }
 
 header! {
-    /// A new replica applies for an id (1013).
+    /// A new replica applies for an id (1013 CONTROLLER_APPLY_BROKER_ID).
     ApplyBrokerIdRequest<'a> = "ApplyBrokerIdRequestHeader" {
-        /// Cluster.
+        /// The cluster name.
         cluster_name: &'a str => "clusterName",
-        /// Name of the group.
+        /// The broker name, which identifies the replica group.
         broker_name: &'a str => "brokerName",
         /// The broker id that the replica applies for.
         broker_id: BrokerId => "appliedBrokerId",
-        /// `address;millis`. A replica that applies again with the same code gets the same id.
+        /// A token that identifies the applicant, in the form `address;millis`. A replica that applies again with the
+        /// same token gets the same id.
         check_code: &'a str => "registerCheckCode",
     }
 }
@@ -151,9 +154,9 @@ header! {
         to: i64 => "to",
         /// The type of the body.
         kind: &'a str => "kind",
-        /// Term of the entry on the sender's disk.
+        /// The term of the latest state entry that the sender has persisted.
         term: i32 => "term",
-        /// The index of that entry.
+        /// The Raft index of that entry.
         index: PhysicalOffset => "index",
         /// Milliseconds since the sender last had contact with a leader or was leader itself.
         leaderless_millis: i64 => "leaderlessMillis",

@@ -15,11 +15,13 @@ header! {
 }
 
 header! {
-    /// All groups, in pages from 5.3 on (201 GET_ALL_SUBSCRIPTIONGROUP_CONFIG); no field at all means everything.
+    /// Requests the configuration of all subscription groups (201 GET_ALL_SUBSCRIPTIONGROUP_CONFIG). Clients from 5.3
+    /// on request one page at a time; a request without fields gets all groups.
     AllGroupConfigRequest<'a> = "GetAllSubscriptionGroupRequestHeader" {
-        /// First group of the page, counted from 0.
+        /// The index of the page's first group, counted from 0.
         group_seq: Option<i32> => "groupSeq",
-        /// Version of the first page, as JSON.
+        /// The table's `DataVersion` (as JSON) that came with the first page, so that a change between pages is
+        /// detected.
         data_version: Option<&'a str> => "dataVersion",
         /// Groups per page.
         max_group_num: Option<i32> => "maxGroupNum",
@@ -27,15 +29,15 @@ header! {
 }
 
 header! {
-    /// Response to 201 when a page was requested.
+    /// Response to 201 GET_ALL_SUBSCRIPTIONGROUP_CONFIG when a page was requested.
     AllGroupConfigResponse = "GetAllSubscriptionGroupResponseHeader" {
-        /// Groups in all pages.
+        /// The total number of groups in all pages.
         total_group_num: Option<i32> => "totalGroupNum",
     }
 }
 
 header! {
-    /// A group: 343 QUERY_TOPICS_BY_CONSUMER, 352 GET_SUBSCRIPTIONGROUP_CONFIG.
+    /// A request that names only a consumer group: 343 QUERY_TOPICS_BY_CONSUMER, 352 GET_SUBSCRIPTIONGROUP_CONFIG.
     GroupRequest<'a> = "QueryTopicsByConsumerRequestHeader, GetSubscriptionGroupConfigRequestHeader" {
         /// Consumer group.
         group: &'a str => "group",
@@ -47,7 +49,7 @@ header! {
     ConsumeStatsRequest<'a> = "GetConsumeStatsRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
-        /// Only this topic.
+        /// If set, restricts the request to this topic.
         topic: Option<&'a str> => "topic",
         /// Only these topics, separated by `;`.
         topic_list: Option<&'a str> => "topicList",
@@ -75,7 +77,8 @@ header! {
         offset: Option<QueueOffset> => "offset",
         /// Resets to the first message at or after this time; -1 means the max offset.
         timestamp: Millis => "timestamp",
-        /// Whether offsets may go back.
+        /// Whether offsets may also move forwards. Without it, a reset that is applied by the consumers only moves them
+        /// back.
         is_force: bool => "isForce",
     }
 }
@@ -91,9 +94,9 @@ header! {
 }
 
 header! {
-    /// Smallest offsets of other groups (308 QUERY_CORRECTION_OFFSET).
+    /// Queries the smallest consumer offset of each queue among the groups of a topic (308 QUERY_CORRECTION_OFFSET).
     CorrectionOffsetRequest<'a> = "QueryCorrectionOffsetHeader" {
-        /// Groups, separated by `,`.
+        /// The groups to leave out, separated by `,`.
         filter_groups: Option<&'a str> => "filterGroups",
         /// Group to compare with.
         compare_group: &'a str => "compareGroup",
@@ -105,11 +108,11 @@ header! {
 header! {
     /// Copies the consumer offsets of one group to another (314 CLONE_GROUP_OFFSET).
     CloneGroupOffsetRequest<'a> = "CloneGroupOffsetRequestHeader" {
-        /// From this group.
+        /// The group to copy from.
         src_group: &'a str => "srcGroup",
-        /// To this group.
+        /// The group to copy to.
         dest_group: &'a str => "destGroup",
-        /// Only this topic.
+        /// If set, restricts the request to this topic.
         topic: Option<&'a str> => "topic",
         /// Whether the group is offline; unused by brokers.
         offline: bool => "offline" or false,

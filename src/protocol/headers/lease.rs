@@ -1,17 +1,20 @@
-//! Extra header fields that mqcontainer brokers and Controllers add to Java's requests to implement master leases. Java
-//! ignores them. docs/deployment/controller-mode.md describes the rules.
+//! Extra header fields that mqcontainer brokers and Controllers add to Java's requests to implement master leases. A
+//! master lease is a period during which the Controller elects no other master, so that the master can accept writes
+//! without risking split-brain. Java ignores these fields. docs/deployment/controller-mode.md describes the rules.
 
 use super::header;
 use crate::protocol::ids::BrokerId;
 
 header! {
-    /// The replica's state, added to a heartbeat (904). A heartbeat with these fields expects a response.
+    /// The replica's state, added to a heartbeat (904 BROKER_HEARTBEAT). A heartbeat with these fields expects a
+    /// response.
     ReplicaReport = "ReplicaReport" {
-        /// The replica's incarnation id, chosen at random at each start.
+        /// The replica's incarnation id, which identifies one run of the broker. It is chosen at random at each start.
         life: i64 => "life",
         /// The newest master epoch that the replica has accepted.
         known_epoch: i32 => "knownEpoch",
-        /// The replica will never again write as master in this epoch or an earlier one.
+        /// The newest master epoch that the replica has given up. It will never again write as master in this epoch or
+        /// an earlier one.
         spent_epoch: i32 => "spentEpoch",
         /// Whether the replica suspects log loss: it may have lost data that it has acknowledged.
         in_doubt: bool => "inDoubt" or false,
@@ -39,7 +42,7 @@ header! {
         lease_millis: i64 => "leaseMillis",
         /// Whether the master must hand its role over to another replica.
         hand_over: bool => "handOver" or false,
-        /// `enableElectUncleanMaster`.
+        /// The Controller's `enableElectUncleanMaster`: whether it may elect a replica outside the SyncStateSet.
         elects_unclean: bool => "electsUnclean" or false,
         /// The ids of the replicas whose heartbeats are arriving, such as `1;2`.
         alive_ids: Option<&'a str> => "aliveBrokerIds",
@@ -47,7 +50,8 @@ header! {
 }
 
 header! {
-    /// Extra field of request 1001, and of request 1013 when a replica applies for its previous id.
+    /// Extra field of CONTROLLER_ALTER_SYNC_STATE_SET, and of CONTROLLER_APPLY_BROKER_ID when a replica applies for its
+    /// previous id.
     AlterFence = "AlterFence" {
         /// Whether this is a fencing request. The SyncStateSet may be unchanged; its new epoch invalidates requests
         /// that are still in flight.
@@ -56,7 +60,7 @@ header! {
 }
 
 header! {
-    /// Extra fields of request 906 and its response between two mqcontainer replicas.
+    /// Extra fields of request 906 EXCHANGE_BROKER_HA_INFO and its response between two mqcontainer replicas.
     ReplicaGreeting<'a> = "ReplicaGreeting" {
         /// The sender's broker id.
         broker_id: BrokerId => "brokerId",
@@ -67,7 +71,7 @@ header! {
         /// In a request, the master asks the peer not to become master for a short time. In a response, the peer
         /// promises this.
         promise: bool => "promise" or false,
-        /// Whether the master releases the peer from all promises that it has requested so far.
+        /// Whether the master releases the peer from all of its earlier promises not to become master.
         releases: bool => "releases" or false,
     }
 }

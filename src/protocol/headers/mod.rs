@@ -1,13 +1,14 @@
-//! Typed views of the header fields, one struct per request or response, one file per family.
+//! Typed views of the header fields, with one struct per request or response and one file per group of related
+//! requests.
 //!
 //! ```text
-//! ExtFields --decode--> XRequest<'_> (borrows the texts) --> requests/       requests/ --> XResponse --encode--> ExtFields
+//! ExtFields --decode--> XRequest<'_> (borrows the strings) --> requests/ --> XResponse --encode--> ExtFields
 //! ```
 //!
-//! Each struct names its Java class; each field its Java name, which is the name on the wire. As in Java, unknown
-//! fields are ignored, an absent optional field is `None`, booleans are true only for "true" in any case. Unlike Java,
-//! a required field that is missing or no number is an error that says which one and what was there, not a log line and
-//! a null.
+//! Each struct gives the name of its Java class, and each field gives its name on the wire. As in Java, unknown fields
+//! are ignored, an absent optional field is `None`, and a boolean is true only for "true" in any letter case. Java only
+//! logs a missing required field or a malformed number and continues with null. Here both are errors that name the
+//! field and its value.
 
 pub mod broker_admin;
 pub mod client;
@@ -48,16 +49,16 @@ pub enum HeaderError {
         header: &'static str,
         /// Name on the wire.
         field: &'static str,
-        /// What was there, cut to 64 characters.
+        /// The received value, truncated to 64 characters.
         value: String,
-        /// What should be there.
+        /// A description of the expected type.
         expected: &'static str,
     },
 }
 
-/// A type a field can have.
+/// A type that can be read from and written to a header field.
 pub trait FieldValue<'a>: Sized {
-    /// How the type is called in errors.
+    /// The description of the type in error messages.
     const EXPECTED: &'static str;
     /// Reads the text of the field.
     fn read(text: &'a str) -> Option<Self>;
@@ -217,9 +218,10 @@ header! {
         namespace: Option<&'a str> => "ns",
         /// Whether resource names already carry the namespace.
         namespaced: Option<bool> => "nsd",
-        /// The broker the client means.
+        /// The name of the broker that the client is addressing.
         broker_name: Option<&'a str> => "bname",
-        /// Whether static topics still have to be mapped; `Some(false)` marks a forwarded request.
+        /// Whether the queue ids and offsets of a static topic are logical and still have to be mapped to physical
+        /// ones. `Some(false)` marks a request forwarded by another broker.
         logical: Option<bool> => "lo",
     }
 }

@@ -4,7 +4,8 @@
 use super::header;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
-/// The namespace of the key-value configuration in which Proxies store the brokers of a topic, under the topic's name.
+/// The namespace of the NameServer's key-value configuration in which Proxies store each topic's queue layout. The key
+/// is the topic name, and the value lists the topic's brokers.
 pub(crate) const QUEUE_LAYOUTS: &str = "PROXY_QUEUE_LAYOUT";
 
 header! {
@@ -18,13 +19,13 @@ header! {
 }
 
 header! {
-    /// A broker and all its topics (103 REGISTER_BROKER).
+    /// Registers a broker and all its topics (103 REGISTER_BROKER).
     RegisterBrokerRequest<'a> = "RegisterBrokerRequestHeader" {
         /// The broker name.
         broker_name: &'a str => "brokerName",
-        /// Address for clients.
+        /// The remoting address, to which clients connect.
         broker_address: &'a str => "brokerAddr",
-        /// Cluster.
+        /// The cluster name.
         cluster_name: &'a str => "clusterName",
         /// The HA address, to which slaves connect.
         ha_server_address: &'a str => "haServerAddr",
@@ -36,7 +37,7 @@ header! {
         enable_acting_master: Option<bool> => "enableActingMaster",
         /// Whether the body is compressed.
         compressed: bool => "compressed" or false,
-        /// CRC-32 of the body as sent, & 0x7FFFFFFF; 0 is not checked.
+        /// The CRC-32 of the body as sent, masked with 0x7FFFFFFF. The value 0 disables the check.
         body_crc32: i32 => "bodyCrc32" or 0,
         /// Zone of the broker.
         zone_name: Option<&'a str> => "__ZONE_NAME",
@@ -44,7 +45,7 @@ header! {
 }
 
 header! {
-    /// Response to 103, set for slaves only; the body is a `KvTable` of ordered topics.
+    /// Response to 103 REGISTER_BROKER, set for slaves only; the body is a `KvTable` of ordered topics.
     RegisterBrokerResponse<'a> = "RegisterBrokerResponseHeader" {
         /// HA address of the master.
         ha_server_address: Option<&'a str> => "haServerAddr",
@@ -63,13 +64,13 @@ header! {
 }
 
 header! {
-    /// One broker: 104 UNREGISTER_BROKER, 322 QUERY_DATA_VERSION.
+    /// A request that identifies one broker: 104 UNREGISTER_BROKER, 322 QUERY_DATA_VERSION.
     BrokerRequest<'a> = "UnRegisterBrokerRequestHeader, QueryDataVersionRequestHeader" {
         /// The broker name.
         broker_name: &'a str => "brokerName",
-        /// Address for clients.
+        /// The remoting address, to which clients connect.
         broker_address: &'a str => "brokerAddr",
-        /// Cluster.
+        /// The cluster name.
         cluster_name: &'a str => "clusterName",
         /// The broker id.
         broker_id: BrokerId => "brokerId",
@@ -79,7 +80,7 @@ header! {
 header! {
     /// Response to 322 QUERY_DATA_VERSION.
     QueryDataVersionResponse = "QueryDataVersionResponseHeader" {
-        /// Whether the broker has to register in full.
+        /// Whether the broker's topic table differs from the NameServer's copy, so that the broker must register again.
         changed: bool => "changed",
     }
 }
@@ -87,9 +88,9 @@ header! {
 header! {
     /// A broker's one-way heartbeat (904 BROKER_HEARTBEAT).
     BrokerHeartbeatRequest<'a> = "BrokerHeartbeatRequestHeader" {
-        /// Cluster.
+        /// The cluster name.
         cluster_name: &'a str => "clusterName",
-        /// Address for clients.
+        /// The remoting address, to which clients connect.
         broker_address: &'a str => "brokerAddr",
         /// The broker name.
         broker_name: &'a str => "brokerName",
@@ -109,9 +110,9 @@ header! {
 }
 
 header! {
-    /// Brokers of one name (901 GET_BROKER_MEMBER_GROUP).
+    /// Queries the master and slaves that share a broker name (901 GET_BROKER_MEMBER_GROUP).
     BrokerMemberGroupRequest<'a> = "GetBrokerMemberGroupRequestHeader" {
-        /// Cluster.
+        /// The cluster name.
         cluster_name: &'a str => "clusterName",
         /// The broker name.
         broker_name: &'a str => "brokerName",
@@ -119,11 +120,11 @@ header! {
 }
 
 header! {
-    /// Forget a topic (216 DELETE_TOPIC_IN_NAMESRV).
+    /// Deletes a topic's route (216 DELETE_TOPIC_IN_NAMESRV).
     DeleteTopicRequest<'a> = "DeleteTopicFromNamesrvRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
-        /// Only in this cluster.
+        /// If set, deletes the route only for the brokers of this cluster.
         cluster_name: Option<&'a str> => "clusterName",
     }
 }
@@ -165,7 +166,7 @@ header! {
 }
 
 header! {
-    /// A key: 101 GET_KV_CONFIG, 102 DELETE_KV_CONFIG.
+    /// A request that names one configuration key: 101 GET_KV_CONFIG, 102 DELETE_KV_CONFIG.
     KvRequest<'a> = "GetKVConfigRequestHeader, DeleteKVConfigRequestHeader" {
         /// Namespace.
         namespace: &'a str => "namespace",
@@ -193,7 +194,7 @@ header! {
 header! {
     /// Topics of a cluster (224 GET_TOPICS_BY_CLUSTER).
     TopicsByClusterRequest<'a> = "GetTopicsByClusterRequestHeader" {
-        /// Cluster.
+        /// The cluster name.
         cluster: &'a str => "cluster",
     }
 }

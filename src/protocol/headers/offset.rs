@@ -11,7 +11,7 @@ header! {
         consumer_group: &'a str => "consumerGroup",
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
         /// With `Some(false)`, a missing offset gives code 22 (`QUERY_NOT_FOUND`) instead of offset 0.
         set_zero_if_not_found: Option<bool> => "setZeroIfNotFound",
@@ -19,7 +19,7 @@ header! {
 }
 
 header! {
-    /// Response to requests 14, 29, 30 and 31.
+    /// Response to QUERY_CONSUMER_OFFSET, SEARCH_OFFSET_BY_TIMESTAMP, GET_MAX_OFFSET and GET_MIN_OFFSET.
     OffsetResponse = "QueryConsumerOffsetResponseHeader, SearchOffsetResponseHeader, GetMaxOffsetResponseHeader, \
          GetMinOffsetResponseHeader" {
         /// Queue offset.
@@ -34,26 +34,26 @@ header! {
         consumer_group: &'a str => "consumerGroup",
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
-        /// First message not consumed yet.
+        /// The consumer offset: the queue offset of the first message that has not been consumed.
         commit_offset: QueueOffset => "commitOffset",
     }
 }
 
-/// Which message of those with the same store time is meant (`BoundaryType`).
+/// Selects which message a search by store time returns (Java: `BoundaryType`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Boundary {
-    /// The first one stored at or after the time; one after the last message when there is none.
+    /// The first message stored at or after the time, or the queue's max offset if there is none.
     #[default]
     Lower,
-    /// The last one stored at or before it; 0 when there is none.
+    /// The last message stored at or before the time, or offset 0 if there is none.
     Upper,
 }
 
 impl<'a> FieldValue<'a> for Boundary {
     const EXPECTED: &'static str = "lower or upper";
-    /// As Java: whatever is not "upper" in any case is lower.
+    /// As in Java, "upper" in any letter case means `Upper`, and everything else means `Lower`.
     fn read(text: &'a str) -> Option<Self> {
         Some(if text.eq_ignore_ascii_case("upper") { Boundary::Upper } else { Boundary::Lower })
     }
@@ -69,17 +69,17 @@ impl<'a> FieldValue<'a> for Boundary {
 }
 
 header! {
-    /// The message stored at a time (29 SEARCH_OFFSET_BY_TIMESTAMP).
+    /// Finds the queue offset of the message stored at a given time (29 SEARCH_OFFSET_BY_TIMESTAMP).
     SearchOffsetRequest<'a> = "SearchOffsetRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
         /// Store time.
         timestamp: Millis => "timestamp",
         /// Selects among messages with the same store time; `Lower` if absent.
         boundary: Option<Boundary> => "boundaryType",
-        /// Lite topic (5.5).
+        /// The lite topic, if the request concerns one (since RocketMQ 5.5).
         lite_topic: Option<&'a str> => "liteTopic",
     }
 }
@@ -89,9 +89,9 @@ header! {
     MaxOffsetRequest<'a> = "GetMaxOffsetRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
-        /// Whether only confirmed messages count.
+        /// Whether to count only the messages that consumers may already read.
         committed: bool => "committed" or true,
     }
 }
@@ -102,7 +102,7 @@ header! {
     QueueRequest<'a> = "GetMinOffsetRequestHeader, GetEarliestMsgStoretimeRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
     }
 }
@@ -110,7 +110,7 @@ header! {
 header! {
     /// Response to 32 GET_EARLIEST_MSG_STORETIME.
     EarliestStoreTimeResponse = "GetEarliestMsgStoretimeResponseHeader" {
-        /// Store time of the first message kept; -1 when there is none.
+        /// The store time of the oldest retained message; -1 if there is none.
         timestamp: Millis => "timestamp",
     }
 }

@@ -1,4 +1,8 @@
 //! Headers for POP consumption (request codes 200050 to 200055).
+//!
+//! A popped message is invisible to the rest of its group until it is acknowledged or its invisible time ends. The
+//! broker records each pop as a checkpoint in the revive topic. The client identifies a delivered message by its
+//! receipt handle.
 
 use super::header;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
@@ -7,7 +11,7 @@ use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 pub mod init_mode {
     /// Start with the oldest message.
     pub const MIN: i32 = 0;
-    /// Start with the newest message, unless the queue is new.
+    /// Start with the newest message. A new queue is an exception and is read from its oldest message.
     pub const MAX: i32 = 1;
 }
 
@@ -18,7 +22,7 @@ header! {
         consumer_group: &'a str => "consumerGroup",
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue; below 0 for all of them.
+        /// The queue id; a negative id means all queues of the topic on this broker.
         queue_id: QueueId => "queueId",
         /// The maximum number of messages, up to [`BATCH_MAX`](crate::protocol::pop::BATCH_MAX).
         max_msg_nums: i32 => "maxMsgNums",
@@ -26,11 +30,11 @@ header! {
         invisible_time: i64 => "invisibleTime",
         /// Milliseconds for which the broker may hold the request.
         poll_time: i64 => "pollTime" or 0,
-        /// When the request was made, by the client's clock; 0 for now.
+        /// When the request was made, by the client's clock; 0 means the current time.
         born_time: i64 => "bornTime" or 0,
         /// One of [`init_mode`].
         init_mode: i32 => "initMode" or 0,
-        /// TAG or SQL92.
+        /// The type of the filter expression: TAG or SQL92.
         exp_type: Option<&'a str> => "expType",
         /// Filter expression.
         exp: Option<&'a str> => "exp",
@@ -54,7 +58,7 @@ header! {
         revive_qid: QueueId => "reviveQid",
         /// Messages that are left to pop.
         rest_num: i64 => "restNum",
-        /// Where the checkpoint of each queue begins.
+        /// The start offset of the checkpoint of each queue.
         start_offset_info: Option<&'a str> => "startOffsetInfo",
         /// The offsets of the messages of each queue.
         msg_offset_info: Option<&'a str> => "msgOffsetInfo",
@@ -70,13 +74,13 @@ header! {
         consumer_group: &'a str => "consumerGroup",
         /// The topic that holds the message, see [`Source::topic`](crate::protocol::pop::Source::topic).
         topic: &'a str => "topic",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
-        /// The [`Handle`](crate::protocol::pop::Handle).
+        /// The message's receipt [`Handle`](crate::protocol::pop::Handle), as text.
         extra_info: &'a str => "extraInfo",
         /// The queue offset of the message.
         offset: QueueOffset => "offset",
-        /// Lite topic (5.5).
+        /// The lite topic, if the request concerns one (since RocketMQ 5.5).
         lite_topic: Option<&'a str> => "liteTopic",
     }
 }
@@ -88,17 +92,17 @@ header! {
         consumer_group: &'a str => "consumerGroup",
         /// The topic that holds the message, see [`Source::topic`](crate::protocol::pop::Source::topic).
         topic: &'a str => "topic",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
-        /// The [`Handle`](crate::protocol::pop::Handle).
+        /// The message's receipt [`Handle`](crate::protocol::pop::Handle), as text.
         extra_info: &'a str => "extraInfo",
         /// The queue offset of the message.
         offset: QueueOffset => "offset",
         /// The new invisible time, in milliseconds from now.
         invisible_time: i64 => "invisibleTime",
-        /// Lite topic (5.5).
+        /// The lite topic, if the request concerns one (since RocketMQ 5.5).
         lite_topic: Option<&'a str> => "liteTopic",
-        /// If set, the redelivery does not count as another attempt (5.5).
+        /// If set, the redelivery does not count as another attempt (since RocketMQ 5.5).
         suspend: bool => "suspend" or false,
     }
 }
@@ -123,19 +127,19 @@ header! {
         consumer_group: &'a str => "consumerGroup",
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue; below 0 for all of them.
+        /// The queue id; a negative id means all queues of the topic on this broker.
         queue_id: QueueId => "queueId",
         /// Milliseconds for which the broker may hold the request.
         poll_time: i64 => "pollTime" or 0,
-        /// When the request was made, by the client's clock; 0 for now.
+        /// When the request was made, by the client's clock; 0 means the current time.
         born_time: i64 => "bornTime" or 0,
-        /// For an ordered pop.
+        /// Whether the pop that will follow is ordered.
         order: bool => "order" or false,
         /// The attempt id of the pop that will follow.
         attempt_id: Option<&'a str> => "attemptId",
-        /// TAG or SQL92 (5.5).
+        /// The type of the filter expression: TAG or SQL92 (since RocketMQ 5.5).
         exp_type: Option<&'a str> => "expType",
-        /// Filter expression (5.5).
+        /// Filter expression (since RocketMQ 5.5).
         exp: Option<&'a str> => "exp",
     }
 }
@@ -158,7 +162,7 @@ header! {
         consumer_group: &'a str => "consumerGroup",
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue; below 0 for all of them.
+        /// The queue id; a negative id means all queues of the topic on this broker.
         queue_id: QueueId => "queueId",
         /// The maximum number of messages.
         max_msg_nums: i32 => "maxMsgNums",
@@ -166,7 +170,7 @@ header! {
 }
 
 header! {
-    /// How many pops are held (200055 POLLING_INFO).
+    /// Queries how many pop requests are waiting in long polls (200055 POLLING_INFO).
     PollingInfoRequest<'a> = "PollingInfoRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
@@ -188,8 +192,8 @@ header! {
 header! {
     /// Extra field that an mqcontainer Proxy adds to a pop. Java ignores it.
     LeaseTime = "PopMessageRequestHeader" {
-        /// Replaces `invisibleTime` at a broker whose handles stay valid when they are extended. The response shows
-        /// which of the two was applied.
+        /// An invisible time in milliseconds, which the broker uses instead of `invisibleTime` if its receipt handles
+        /// stay valid when their invisible time is extended. The response shows which of the two was applied.
         lease_time: Option<i64> => "leaseTime",
     }
 }

@@ -10,7 +10,7 @@ header! {
         consumer_group: &'a str => "consumerGroup",
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
         /// The queue offset of the first message to read.
         queue_offset: QueueOffset => "queueOffset",
@@ -20,21 +20,21 @@ header! {
         sys_flag: i32 => "sysFlag",
         /// The consumer offset to commit if bit 0 of `sysFlag` is set.
         commit_offset: QueueOffset => "commitOffset",
-        /// How long the broker may hold the request when bit 1 is set.
+        /// How long the broker may hold the request, if bit 1 of `sysFlag` is set.
         suspend_timeout_millis: i64 => "suspendTimeoutMillis",
-        /// Filter expression when bit 2 is set.
+        /// The filter expression, if bit 2 of `sysFlag` is set.
         subscription: Option<&'a str> => "subscription",
         /// Version of the subscription the client has.
         sub_version: i64 => "subVersion",
-        /// TAG or SQL92.
+        /// The type of the filter expression: TAG or SQL92.
         expression_type: Option<&'a str> => "expressionType",
         /// The maximum number of bytes; Java brokers ignore it.
         max_msg_bytes: Option<i32> => "maxMsgBytes",
         /// The origin of the request: -1 or absent for an SDK, 0 to 2 for the kinds of proxy requests.
         request_source: Option<i32> => "requestSource",
-        /// The client behind a proxy; spelled as in Java.
+        /// The id of the client for which a Proxy pulls. The wire name keeps Java's misspelling.
         proxy_forward_client_id: Option<&'a str> => "proxyFrowardClientId",
-        /// Lite topic (5.5).
+        /// The lite topic, if the request concerns one (since RocketMQ 5.5).
         lite_topic: Option<&'a str> => "liteTopic",
     }
 }
@@ -48,13 +48,13 @@ header! {
         next_begin_offset: QueueOffset => "nextBeginOffset",
         /// The queue offset of the oldest retained message.
         min_offset: QueueOffset => "minOffset",
-        /// One past the last message.
+        /// The queue's max offset, one past its last message.
         max_offset: QueueOffset => "maxOffset",
-        /// Difference of static topics' offsets.
+        /// For a static topic, the difference between logical and physical queue offsets.
         offset_delta: Option<i64> => "offsetDelta",
-        /// System flag of the topic.
+        /// The topic's `topicSysFlag`: bit flags for Java's unit mode (multi-site deployments).
         topic_sys_flag: Option<i32> => "topicSysFlag",
-        /// System flag of the group.
+        /// The consumer group's `groupSysFlag` bits.
         group_sys_flag: Option<i32> => "groupSysFlag",
         /// The reason for response code 16 (`NO_PERMISSION`).
         forbidden_type: Option<i32> => "forbiddenType",

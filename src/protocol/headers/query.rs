@@ -3,7 +3,7 @@
 use super::header;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
-/// Header field of 12 that asks for a `UNIQ_KEY` instead of one of `KEYS` when it is "true".
+/// The header field of QUERY_MESSAGE that, when "true", searches by `UNIQ_KEY` instead of by one of the `KEYS`.
 pub const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 
 header! {
@@ -19,9 +19,9 @@ header! {
         begin_timestamp: Millis => "beginTimestamp",
         /// Latest store time.
         end_timestamp: Millis => "endTimestamp",
-        /// The index to search: `K` for keys, `U` for unique keys, `T` for tags (5.5).
+        /// The index to search: `K` for keys, `U` for unique keys, `T` for tags (since RocketMQ 5.5).
         index_type: Option<&'a str> => "indexType",
-        /// Where the last page ended (5.5).
+        /// Where the last page ended (since RocketMQ 5.5).
         last_key: Option<&'a str> => "lastKey",
         /// Whether `key` is a `UNIQ_KEY`.
         unique_key_query: bool => "_UNIQUE_KEY_QUERY" or false,

@@ -5,44 +5,45 @@ use crate::protocol::command::ExtFields;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 header! {
-    /// A message or a batch (10 SEND_MESSAGE with long names; 310 SEND_MESSAGE_V2 and 320 SEND_BATCH_MESSAGE with one
-    /// letter each), or a reply (324 SEND_REPLY_MESSAGE, 325 SEND_REPLY_MESSAGE_V2).
+    /// Sends a message or a batch (10 SEND_MESSAGE, 310 SEND_MESSAGE_V2, 320 SEND_BATCH_MESSAGE), or a reply (324
+    /// SEND_REPLY_MESSAGE, 325 SEND_REPLY_MESSAGE_V2).
     ///
-    /// Both spellings are read, whatever the code: no long name is one letter.
+    /// Codes 10 and 324 use long field names, and the others use one-letter names. Decoding accepts both for every
+    /// code, because the two sets of names do not overlap.
     SendRequest<'a> = "SendMessageRequestHeader, SendMessageRequestHeaderV2" {
         /// Group of the producer.
         producer_group: &'a str => "producerGroup" | "a",
         /// Topic.
         topic: &'a str => "topic" | "b",
-        /// Topic whose settings a new topic inherits (TBW102).
+        /// The topic whose settings an auto-created topic inherits, normally TBW102.
         default_topic: &'a str => "defaultTopic" | "c",
-        /// Queues of a new topic.
+        /// The number of queues of an auto-created topic.
         default_topic_queue_nums: i32 => "defaultTopicQueueNums" | "d",
         /// Queue; negative lets the broker choose.
         queue_id: QueueId => "queueId" | "e",
-        /// Bits of `sys_flag`.
+        /// The message's system flag bits, defined in `protocol::sys_flag`.
         sys_flag: i32 => "sysFlag" | "f",
         /// When the client made the message.
         born_timestamp: Millis => "bornTimestamp" | "g",
         /// The user's flag, kept with the message.
         flag: i32 => "flag" | "h",
-        /// Properties text (`properties`).
+        /// The encoded message properties (see `protocol::properties`).
         properties: Option<&'a str> => "properties" | "i",
         /// The number of consumption retries so far.
         reconsume_times: Option<i32> => "reconsumeTimes" | "j",
-        /// Unit mode, unused by brokers of today.
+        /// Java's unit mode (multi-site deployments), which current brokers ignore.
         unit_mode: bool => "unitMode" | "k" or false,
         /// The maximum number of consumption retries.
         max_reconsume_times: Option<i32> => "maxReconsumeTimes" | "l",
-        /// Whether the body is a batch (`batch`).
+        /// Whether the body is a batch of messages (see `protocol::batch`).
         batch: bool => "batch" | "m" or false,
-        /// The broker the client means (5.x, short form only).
+        /// The name of the broker that the client is addressing. Only 5.x clients send it, under its one-letter name.
         broker_name: Option<&'a str> => "bname" | "n",
     }
 }
 
 impl SendRequest<'_> {
-    /// Sets the fields under the one-letter names of 310 and 320.
+    /// Sets the fields under the one-letter names of SEND_MESSAGE_V2 and SEND_BATCH_MESSAGE.
     pub fn encode_v2(&self, ext: &mut ExtFields) {
         self.producer_group.encode_field("a", ext);
         self.topic.encode_field("b", ext);
@@ -64,17 +65,17 @@ impl SendRequest<'_> {
 header! {
     /// Response to a send, with the message's location. The fields `MSG_REGION` and `TRACE_ON` are set separately.
     SendResponse<'a> = "SendMessageResponseHeader" {
-        /// `offsetMsgId`, for a batch joined by commas.
+        /// The `offsetMsgId`. For a batch, the ids of all messages, separated by commas.
         msg_id: &'a str => "msgId",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
-        /// Queue offset, of the first message of a batch.
+        /// The queue offset of the message, or of the first message of a batch.
         queue_offset: QueueOffset => "queueOffset",
         /// `UNIQ_KEY` of the message.
         transaction_id: Option<&'a str> => "transactionId",
         /// `UNIQ_KEY` of a batch stored as one record.
         batch_uniq_id: Option<&'a str> => "batchUniqId",
-        /// Handle to recall a timed message.
+        /// The handle with which the producer can recall a timer message.
         recall_handle: Option<&'a str> => "recallHandle",
     }
 }
@@ -92,11 +93,11 @@ header! {
         default_topic_queue_nums: i32 => "defaultTopicQueueNums",
         /// Queue; negative when the replier left it to the broker.
         queue_id: QueueId => "queueId",
-        /// Bits of `sys_flag`.
+        /// The message's system flag bits, defined in `protocol::sys_flag`.
         sys_flag: i32 => "sysFlag",
         /// When the replier made the message.
         born_timestamp: Millis => "bornTimestamp",
-        /// The user's flag.
+        /// An application-defined flag, which the broker does not interpret.
         flag: i32 => "flag",
         /// The encoded properties. `CORRELATION_ID` identifies the request.
         properties: Option<&'a str> => "properties",
@@ -108,25 +109,26 @@ header! {
         born_host: &'a str => "bornHost",
         /// The broker, `ip:port`.
         store_host: &'a str => "storeHost",
-        /// When the broker passed it on.
+        /// When the broker forwarded the reply.
         store_timestamp: Millis => "storeTimestamp",
     }
 }
 
 header! {
-    /// A consumer gives a message back for a retry (36 CONSUMER_SEND_MSG_BACK).
+    /// Sends a message back to the broker for a retry after its consumption failed (36 CONSUMER_SEND_MSG_BACK).
     SendBackRequest<'a> = "ConsumerSendMsgBackRequestHeader" {
         /// The commit log offset of the message.
         offset: PhysicalOffset => "offset",
         /// Consumer group.
         group: &'a str => "group",
-        /// 0 lets the broker choose, negative means the dead letter queue.
+        /// The delay level of the retry. 0 lets the broker choose, and a negative level sends the message to the dead
+        /// letter queue.
         delay_level: i32 => "delayLevel",
         /// The id of the original message.
         origin_msg_id: Option<&'a str> => "originMsgId",
         /// The topic of the original message.
         origin_topic: Option<&'a str> => "originTopic",
-        /// Unit mode.
+        /// Whether the client runs in Java's unit mode (multi-site deployments).
         unit_mode: bool => "unitMode" or false,
         /// The maximum number of consumption retries; sent by clients from 3.4.9 on.
         max_reconsume_times: Option<i32> => "maxReconsumeTimes",
@@ -134,7 +136,7 @@ header! {
 }
 
 header! {
-    /// Take a timed message back (370 RECALL_MESSAGE).
+    /// Recalls a timer message before it is delivered (370 RECALL_MESSAGE).
     RecallRequest<'a> = "RecallMessageRequestHeader" {
         /// Group of the producer.
         producer_group: Option<&'a str> => "producerGroup",

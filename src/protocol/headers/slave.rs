@@ -9,7 +9,7 @@ header! {
     WatchTablesRequest = "WatchTablesRequest" {
         /// The slave's broker id.
         broker_id: BrokerId => "brokerId",
-        /// The master incarnation (its start time) that the change counters refer to.
+        /// The start time of the master process (its incarnation) that the change counters refer to.
         life: Millis => "life",
         /// Change counter of the topic table.
         topics: i64 => "topics",

@@ -4,7 +4,7 @@ use super::header;
 use crate::protocol::ids::QueueId;
 
 header! {
-    /// One counter (315 VIEW_BROKER_STATS_DATA).
+    /// Queries one broker statistic (315 VIEW_BROKER_STATS_DATA).
     BrokerStatsRequest<'a> = "ViewBrokerStatsDataRequestHeader" {
         /// Name of the statistics, such as `TOPIC_PUT_NUMS`.
         stats_name: &'a str => "statsName",
@@ -14,9 +14,9 @@ header! {
 }
 
 header! {
-    /// Progress of all groups (317 GET_BROKER_CONSUME_STATS).
+    /// Queries the consumption statistics of all groups (317 GET_BROKER_CONSUME_STATS).
     BrokerConsumeStatsRequest = "GetConsumeStatsInBrokerHeader" {
-        /// Only ordered topics, or only others.
+        /// Selects ordered topics if true, and all other topics if false.
         is_order: bool => "isOrder",
     }
 }
@@ -26,13 +26,13 @@ header! {
     ConsumeQueueRequest<'a> = "QueryConsumeQueueRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
-        /// Queue.
+        /// The queue id.
         queue_id: QueueId => "queueId",
-        /// First entry; negative counts from the end.
+        /// The queue offset of the first entry. A negative value counts from the end of the queue.
         index: i64 => "index",
         /// Number of entries.
         count: i32 => "count",
-        /// Group whose filter is tried on them.
+        /// A consumer group whose subscription is reported with the entries.
         consumer_group: Option<&'a str> => "consumerGroup",
     }
 }

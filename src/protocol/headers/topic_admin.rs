@@ -13,13 +13,13 @@ header! {
         read_queue_nums: i32 => "readQueueNums",
         /// The number of write queues.
         write_queue_nums: i32 => "writeQueueNums",
-        /// Bits 4 read, 2 write, 1 inherit.
+        /// Permission bits: 4 is readable, 2 is writable, 1 lets auto-created topics inherit these settings.
         perm: i32 => "perm",
         /// SINGLE_TAG or MULTI_TAG.
         topic_filter_type: &'a str => "topicFilterType",
-        /// System flag.
+        /// Bit flags for Java's unit mode (multi-site deployments); normally 0.
         topic_sys_flag: Option<i32> => "topicSysFlag",
-        /// Ordered topic.
+        /// Whether the topic is an ordered topic.
         order: bool => "order" or false,
         /// Changes of attributes: `+name=value,-name`.
         attributes: Option<&'a str> => "attributes",
@@ -29,8 +29,8 @@ header! {
 }
 
 header! {
-    /// A topic: 202 GET_TOPIC_STATS_INFO, 215 DELETE_TOPIC_IN_BROKER, 300 QUERY_TOPIC_CONSUME_BY_WHO, 217
-    /// REGISTER_TOPIC_IN_NAMESRV.
+    /// A request that names only a topic: 202 GET_TOPIC_STATS_INFO, 215 DELETE_TOPIC_IN_BROKER, 300
+    /// QUERY_TOPIC_CONSUME_BY_WHO, 217 REGISTER_TOPIC_IN_NAMESRV.
     TopicRequest<'a> = "GetTopicStatsInfoRequestHeader, DeleteTopicRequestHeader, QueryTopicConsumeByWhoRequestHeader, \
          RegisterTopicRequestHeader" {
         /// Topic.
@@ -39,11 +39,13 @@ header! {
 }
 
 header! {
-    /// All topics, in pages from 5.3 on (21 GET_ALL_TOPIC_CONFIG); no field at all means everything.
+    /// Requests the configuration of all topics (21 GET_ALL_TOPIC_CONFIG). Clients from 5.3 on request one page at a
+    /// time; a request without fields gets all topics.
     AllTopicConfigRequest<'a> = "GetAllTopicConfigRequestHeader" {
-        /// First topic of the page, counted from 0.
+        /// The index of the page's first topic, counted from 0.
         topic_seq: Option<i32> => "topicSeq",
-        /// Version of the first page, as JSON.
+        /// The table's `DataVersion` (as JSON) that came with the first page, so that a change between pages is
+        /// detected.
         data_version: Option<&'a str> => "dataVersion",
         /// Topics per page.
         max_topic_num: Option<i32> => "maxTopicNum",
@@ -51,9 +53,9 @@ header! {
 }
 
 header! {
-    /// Response to 21 when a page was requested.
+    /// Response to 21 GET_ALL_TOPIC_CONFIG when a page was requested.
     AllTopicConfigResponse = "GetAllTopicConfigResponseHeader" {
-        /// Topics in all pages.
+        /// The total number of topics in all pages.
         total_topic_num: Option<i32> => "totalTopicNum",
     }
 }
@@ -63,13 +65,14 @@ header! {
     TopicConfigRequest<'a> = "GetTopicConfigRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",
-        /// Whether static topics are mapped.
+        /// Whether the response should include the mapping of a static topic's logical queues.
         logical: Option<bool> => "lo",
     }
 }
 
 header! {
-    /// Delay of a group in a topic (303 QUERY_CONSUME_TIME_SPAN).
+    /// Queries the store times of each queue's first, last and last consumed message, and the group's lag (303
+    /// QUERY_CONSUME_TIME_SPAN).
     ConsumeTimeSpanRequest<'a> = "QueryConsumeTimeSpanRequestHeader" {
         /// Topic.
         topic: &'a str => "topic",

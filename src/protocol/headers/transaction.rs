@@ -22,7 +22,7 @@ header! {
         msg_id: &'a str => "msgId",
         /// The transaction id from the send response or the check-back.
         transaction_id: Option<&'a str> => "transactionId",
-        /// The broker the client means (5.x).
+        /// The name of the broker that the client is addressing; sent by 5.x clients.
         broker_name: Option<&'a str> => "bname",
     }
 }

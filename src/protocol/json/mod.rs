@@ -1,13 +1,14 @@
-//! The JSON of Java's bodies (fastjson): read tolerantly, written as Java reads it.
+//! Reading and writing of JSON bodies in the variant of fastjson, Java's JSON library.
 //!
-//! Beside standard JSON fastjson writes maps with numbers and even objects as keys: `{0:"x"}`,
-//! `{{"brokerName":"b",...}:5}`. Reading tries standard JSON first, which nearly every body is; only then the text is
-//! rewritten once: bare keys get quotes, object keys become strings that hold JSON, members that are null are left out
-//! (absent and null are the same to Java). Of a member that comes twice the last one counts. Values of another type
-//! than the field's are converted as fastjson does (`lenient`).
+//! Unlike standard JSON, fastjson allows numbers and even objects as map keys: `{0:"x"}`, `{{"brokerName":"b",...}:5}`.
+//! A body is first read as standard JSON, which nearly always succeeds. Otherwise it is rewritten once: unquoted keys
+//! are quoted, object keys become strings that contain JSON, and null members are dropped (Java treats them as absent).
+//! If a member occurs twice, the last one wins. Values whose type differs from the field's are converted as fastjson
+//! does (see `lenient`).
 //!
-//! Writing: compact, because Go clients take some bodies apart as text; number keys quoted, which every reader takes;
-//! object keys raw, which is the only form Java takes. Nesting is bounded both here and in serde_json.
+//! Output has no whitespace, because Go clients parse some bodies as plain text. Number keys are quoted, which all
+//! clients accept. Object keys are unquoted, which is the only form that Java accepts. The nesting depth is limited
+//! both here and in serde_json.
 
 mod lenient;
 
@@ -35,15 +36,15 @@ pub enum JsonError {
         /// The byte position of the error.
         position: usize,
     },
-    /// JSON, but not of this type.
+    /// The body is valid JSON but does not match the expected type.
     #[error("JSON body: {0}")]
     Data(#[from] serde_json::Error),
 }
 
-/// Reads a body Java wrote.
+/// Decodes a JSON body, accepting fastjson's extensions.
 ///
 /// # Errors
-/// The text is not JSON even with fastjson's liberties, too deep, or does not fit the type.
+/// The text is not JSON even with those extensions, is nested too deeply, or does not match the type.
 pub fn from_java<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
     if let Ok(value) = lenient::read(body) {
         return Ok(value);
@@ -218,7 +219,7 @@ impl<'b> Rewriter<'b> {
         Ok(())
     }
 
-    /// A string with its quotes.
+    /// Consumes a string and returns it with its quotes.
     fn skip_string(&mut self) -> Result<&'b [u8], JsonError> {
         let start = self.position;
         self.position += 1;
@@ -235,7 +236,7 @@ impl<'b> Rewriter<'b> {
         }
     }
 
-    /// A number, a literal or a bare key.
+    /// Consumes and returns a number, a literal or an unquoted key.
     fn unquoted_token(&mut self) -> Result<&'b [u8], JsonError> {
         let start = self.position;
         while let Some(byte) = self.input.get(self.position)
@@ -264,7 +265,7 @@ impl<'b> Rewriter<'b> {
         rest.strip_prefix(b"null").is_some_and(|after| after.first().is_none_or(|byte| !byte.is_ascii_alphanumeric()))
     }
 
-    /// The next byte that is no white space.
+    /// Skips whitespace and returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         while let Some(byte) = self.input.get(self.position) {
             if !byte.is_ascii_whitespace() {
@@ -283,10 +284,10 @@ impl<'b> Rewriter<'b> {
 /// Prefix that marks a key as an object, to be written without quotes. No RocketMQ name can contain this character.
 const RAW_KEY_MARKER: char = '\u{1}';
 
-/// Compact JSON, except that keys after [`RAW_KEY_MARKER`] lose their quotes and escapes.
+/// Writes compact JSON, except that a key starting with [`RAW_KEY_MARKER`] is written without quotes and escapes.
 ///
-/// The quote of a key is written with what follows it, when it is known whether the key is raw. Number keys of bodies
-/// are `i32` and `i64`; the other widths are not served.
+/// A key's opening quote is deferred until its first character, which shows whether the key is raw. Only `i32` and
+/// `i64` are supported as number keys, because bodies use no other widths.
 #[derive(Default)]
 struct JavaFormatter {
     key: KeyState,
@@ -395,10 +396,10 @@ pub mod object_keys {
         out.end()
     }
 
-    /// Reads the map out of keys that are strings of JSON.
+    /// Deserializes the map. Each key arrives as a string that contains a JSON object.
     ///
     /// # Errors
-    /// A key is not the object it should be.
+    /// A key cannot be decoded as the key type.
     pub fn deserialize<'de, K, V, D>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
     where
         K: DeserializeOwned + Ord,

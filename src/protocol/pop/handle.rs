@@ -1,4 +1,5 @@
-//! The handle of a popped message: `extraInfo` in requests, the property `POP_CK` in clients.
+//! The receipt handle of a popped message, sent as `extraInfo` in requests and kept in the `POP_CK` property by
+//! clients. It refers to the checkpoint, the record in the revive topic that lists the messages of one pop.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -161,7 +162,7 @@ impl<'a> Handle<'a> {
         self.pop_time.plus(self.invisible_time)
     }
 
-    /// The handle after a change of the invisible time.
+    /// Returns the handle that replaces this one after its invisible time was changed.
     #[must_use]
     pub fn changed(self, response: &ChangeInvisibleResponse) -> Handle<'a> {
         let ChangeInvisibleResponse { pop_time, invisible_time, revive_qid } = *response;

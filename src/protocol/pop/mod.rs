@@ -16,14 +16,14 @@ pub use receipts::{OffsetInfos, Receipts};
 
 use super::ids::QueueId;
 
-/// Maximum number of messages in one pop. A checkpoint has one bit for each.
+/// Maximum number of messages in one pop. The checkpoint that records the pop tracks acknowledgements in 32 bits.
 pub const BATCH_MAX: usize = 32;
 
 /// Part of the remark with which a broker rejects a pop that arrives after its poll time. The response code is that of
 /// an empty poll, so only this text distinguishes the two.
 pub(crate) const LATE_POP_REMARK: &str = "pop message is timeout too much";
 
-/// The revive queue that the handles of an ordered pop name. There is no such queue.
+/// The revive queue id that marks the handle of an ordered pop. No queue with this id exists.
 pub const ORDERED_REVIVE_QUEUE: QueueId = QueueId(999);
 
 /// The error for a malformed handle or field of a pop response.

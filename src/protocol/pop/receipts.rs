@@ -1,5 +1,8 @@
-//! The `startOffsetInfo`, `msgOffsetInfo` and `orderCountInfo` fields of a pop response. Each is a list of
-//! `flag key value` entries separated by `;`.
+//! The `startOffsetInfo`, `msgOffsetInfo` and `orderCountInfo` fields of a pop response.
+//!
+//! Each field is a list of `flag key value` entries separated by `;`. The flag is the `Source` (0 for the topic itself,
+//! 1 or 2 for a retry topic). The key is a queue id, or `qo<queue id>%<offset>` for a single message. A checkpoint is
+//! the broker's record of the messages that one pop took from one queue.
 
 use super::{Handle, ReceiptError, Source};
 use crate::protocol::headers::pop::PopResponse;

@@ -2,20 +2,20 @@
 
 use super::{iter, key};
 
-/// The properties of a send that a broker acts on; of equal names the last one counts.
+/// The properties of a sent message that a broker acts on. If a name occurs twice, the last value wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directives<'p> {
     /// `TRAN_MSG`: the message is the half message of a transaction.
     pub prepares_transaction: bool,
-    /// DELAY; 0 when there is none or it is no number.
+    /// The `DELAY` level; 0 if the property is absent or not a number.
     pub delay_level: i32,
     /// Whether a `TIMER_` property requests delivery at an exact time.
     pub timed: bool,
-    /// `__SHARDINGKEY` is there: an ordered message.
+    /// Whether `__SHARDINGKEY` is present, which marks an ordered message.
     pub ordered: bool,
     /// `WAIT`: respond to the producer only when the message is durable. Defaults to true.
     pub waits_for_store: bool,
-    /// UNIQ_KEY.
+    /// `UNIQ_KEY`, the message id that the client generated.
     pub unique_key: Option<&'p str>,
     /// Whether a property is present that only brokers set, see [`Directives::BROKER_PROPERTIES`] and
     /// [`Directives::DELIVERY_PROPERTIES`].

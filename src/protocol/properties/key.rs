@@ -1,6 +1,6 @@
 //! Names of properties with a meaning to brokers and clients (`MessageConst` of 5.5.0, without its `PROPERTY_`).
 
-/// Keys for the index, separated by blanks.
+/// The keys under which the message is indexed, separated by spaces.
 pub const KEYS: &str = "KEYS";
 /// The tag consumers filter by.
 pub const TAGS: &str = "TAGS";
@@ -25,7 +25,7 @@ pub const DELETED_TOPIC: &str = "MQC_GONE_TOPIC";
 /// Former name of [`DELETED_TOPIC`].
 #[deprecated(note = "renamed to `DELETED_TOPIC`")]
 pub const GONE_TOPIC: &str = DELETED_TOPIC;
-/// "true": prepared message of a transaction.
+/// If "true", the message is the half message of a transaction.
 pub const TRANSACTION_PREPARED: &str = "TRAN_MSG";
 /// The producer group to contact for a transaction check-back.
 pub const PRODUCER_GROUP: &str = "PGROUP";
@@ -49,7 +49,7 @@ pub const RECONSUME_TIME: &str = "RECONSUME_TIME";
 pub const MSG_REGION: &str = "MSG_REGION";
 /// Java: `PROPERTY_TRACE_SWITCH`.
 pub const TRACE_SWITCH: &str = "TRACE_ON";
-/// Id made by the client.
+/// The unique message id that the client generates.
 pub const UNIQ_KEY: &str = "UNIQ_KEY";
 /// Java: `PROPERTY_TRANS_OFFSET`.
 pub const TRANS_OFFSET: &str = "TRANS_OFFSET";
@@ -141,11 +141,11 @@ pub const TIMER_ROLL_LABEL: &str = "TIMER_ROLL_LABEL";
 pub const TIMER_DELAY_LEVEL: &str = "TIMER_DELAY_LEVEL";
 /// Java: `PROPERTY_TIMER_DELAY_MS`.
 pub const TIMER_DELAY_MS: &str = "TIMER_DELAY_MS";
-/// CRC-32 of the record, decimal digits in reverse.
+/// The CRC-32 of the record, written as decimal digits with the least significant first.
 pub const CRC32: &str = "__CRC32#";
 /// Java: `PROPERTY_DLQ_ORIGIN_TOPIC`.
 pub const DLQ_ORIGIN_TOPIC: &str = "DLQ_ORIGIN_TOPIC";
 /// Java: `PROPERTY_DLQ_ORIGIN_MESSAGE_ID`.
 pub const DLQ_ORIGIN_MESSAGE_ID: &str = "DLQ_ORIGIN_MESSAGE_ID";
-/// Between the keys of [`KEYS`].
+/// The separator between the keys in [`KEYS`].
 pub const KEY_SEPARATOR: char = ' ';

@@ -1,8 +1,8 @@
-//! Message properties: `name 0x01 value 0x02 ...`, on the wire and in records.
+//! Message properties, encoded as `name 0x01 value 0x02 ...` both on the wire and in records.
 //!
-//! Reading follows `MessageDecoder.string2messageProperties`: the last separator may be missing, a pair with an empty
-//! name or value is skipped, of equal names the last one counts. Changing keeps all other bytes as they are, unlike
-//! Java, which writes all pairs again in the order of a HashMap.
+//! Parsing follows Java's `MessageDecoder.string2messageProperties`: the last separator may be missing, a pair with an
+//! empty name or value is skipped, and the last of duplicate names wins. Changing one property leaves all other bytes
+//! unchanged, whereas Java rewrites all pairs in HashMap order.
 
 use std::ops::Range;
 
@@ -82,14 +82,14 @@ pub fn remove(properties: &mut String, name: &str) {
     *properties = kept.concat();
 }
 
-/// Sets `name` to `value`, at the end; all other bytes stay. Neither may hold a separator, or they would turn into
-/// other pairs.
+/// Sets `name` to `value` by removing any old pair and appending a new one. Neither may contain a separator byte, which
+/// would be parsed as the start of another pair.
 pub fn set(properties: &mut String, name: &str, value: &str) {
     remove(properties, name);
     append(properties, name, value);
 }
 
-/// As [`set`], for a name that is known not to be there.
+/// Like [`set`], but the caller guarantees that `name` is not present.
 pub fn append(properties: &mut String, name: &str, value: &str) {
     let separators = ['\u{1}', '\u{2}'];
     debug_assert!(!name.contains(separators) && !value.contains(separators), "{name:?} = {value:?}");
@@ -104,7 +104,7 @@ pub fn append(properties: &mut String, name: &str, value: &str) {
     properties.push('\u{2}');
 }
 
-/// Properties of these pairs; those with an empty name or value would not be read back and are left out.
+/// Encodes the pairs as properties. Pairs with an empty name or value are omitted, because parsing would skip them.
 #[must_use]
 pub fn from_pairs<'p>(pairs: impl IntoIterator<Item = (&'p str, &'p str)>) -> String {
     let mut properties = String::new();

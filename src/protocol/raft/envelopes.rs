@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::codec::Reader;
 use super::{MemberId, Message, MessageError};
 
-/// The magic number that starts a stream of Raft messages. Read as the start of an offset it is negative, and it
-/// differs from [`crate::protocol::ha::GREETING`].
+/// The magic number that starts a stream of Raft messages. The stream shares the HA port with replication, so the
+/// number is negative, unlike a Java slave's offset, and differs from [`crate::protocol::ha::GREETING`].
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'M', b'B']);
 
 /// Version of everything on the stream.
@@ -44,8 +44,8 @@ pub struct Envelope {
 /// The handshake that each side sends first on a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// A random id that the container chooses at startup. It reveals a connection to the container itself, and a
-    /// restart of the peer.
+    /// A random id that the container chooses at startup. It lets a container detect that it has connected to itself,
+    /// or that its peer has restarted.
     pub container: u128,
 }
 
@@ -155,10 +155,10 @@ pub fn frame_length(bytes: &[u8]) -> Result<Option<usize>, EnvelopeError> {
     }
 }
 
-/// The envelopes of one whole frame, its length included.
+/// Decodes the envelopes of one complete frame. `frame` includes the length field.
 ///
 /// # Errors
-/// [`EnvelopeError`]; the stream cannot be trusted any more.
+/// [`EnvelopeError`]; the caller must then close the stream.
 pub fn decode_frame(frame: &[u8]) -> Result<Vec<Envelope>, EnvelopeError> {
     let mut reader = Reader(frame);
     let declared_length: u32 = reader.take().map(u32::from_be_bytes)?;

@@ -25,9 +25,9 @@ pub enum Message {
         term: Term,
         /// The term that the pre-vote was requested for.
         ///
-        /// A member that may have lost acknowledged data grants only conditionally: its grant counts only if all voters
-        /// grant. It then sends 0 here for a pre-vote, or [`Message::PreVoteAnswer::term`] for a real vote. Older
-        /// releases ignore such responses.
+        /// This field also encodes a conditional grant, which counts only if all voters grant. A member that may have
+        /// lost acknowledged data grants only conditionally. It sets this field to 0 in response to a pre-vote, and to
+        /// [`Message::PreVoteAnswer::term`] in response to a real vote. Older releases ignore such responses.
         asked: Term,
         /// Whether the responder would grant its vote.
         granted: bool,
@@ -43,8 +43,8 @@ pub enum Message {
         log: LogEnd,
         /// The membership known to the candidate.
         membership: Membership,
-        /// Whether this election is a leadership transfer ([`Message::TakeOver`]). Voters then disregard the old
-        /// leader's lease.
+        /// Whether this election is a leadership transfer ([`Message::TakeOver`]). Voters then vote even if they have
+        /// recently received a heartbeat from the old leader.
         takes_over: bool,
     },
     /// The response to [`Message::Vote`]. A granted vote is persisted before it is sent.

@@ -51,7 +51,7 @@ impl Term {
     }
 }
 
-/// A member within its group: the digits of `dLegerSelfId`, `n0` is 0 (Java: `DLedgerCommitLog`).
+/// The id of a member within its group. It is the number in `dLegerSelfId`, so `n0` is 0 (Java: `DLedgerCommitLog`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u32);
 

@@ -1,4 +1,4 @@
-//! The bytes of messages and envelopes.
+//! Tests of the encoding of Raft messages and of envelopes, which add the group, sender and recipient to a message.
 
 use proptest::prelude::*;
 

@@ -21,14 +21,14 @@ use super::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use super::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
 use super::{message_id, properties};
 
-/// Magic of records whose topic length takes one byte. Java writes topics over 127 bytes so too when
-/// `autoMessageVersionOnTopicLen` is off, and then takes the length for a negative one.
+/// Magic number of records whose topic length takes one byte. With `autoMessageVersionOnTopicLen` off, Java also uses
+/// it for topics over 127 bytes, and then misreads their length as negative.
 pub const MAGIC_V1: i32 = 0xDAA3_20A7_u32 as i32;
 /// Magic of records whose topic length takes two bytes; used for topics over 127 bytes.
 pub const MAGIC_V2: i32 = 0xDAA3_20AB_u32 as i32;
 /// Magic of the filler at the end of a file.
 pub const BLANK_MAGIC: i32 = 0xCBD4_3194_u32 as i32;
-/// Bytes of the filler that have a meaning: its size and its magic.
+/// Size of the filler's two fields, its length and its magic number. The rest of the filler is unused.
 pub const BLANK_SIZE: usize = 8;
 /// Smallest record: IPv4 hosts, no body, topic or properties.
 pub const RECORD_SIZE_MIN: usize = 91;
@@ -47,7 +47,7 @@ pub enum RecordError {
     NeedMore {
         /// Bytes of the record; 8 when its size is not known yet.
         needed: usize,
-        /// Bytes there.
+        /// The number of bytes available.
         available: usize,
     },
     /// The filler at the end of a file.
@@ -56,7 +56,7 @@ pub enum RecordError {
         /// Bytes from the filler's start to the file's end.
         remaining: i32,
     },
-    /// Neither record nor filler.
+    /// The magic number is that of neither a record nor the end-of-file filler.
     #[error("magic {magic:#010X} is not that of a record")]
     BadMagic {
         /// The magic number found; 0 where nothing has been written.
@@ -67,21 +67,21 @@ pub enum RecordError {
     LengthMismatch {
         /// The total size as stored.
         stated: i32,
-        /// What the parts add up to as far as they could be read.
+        /// The sum of the sizes of the parts that could be read.
         needed: i64,
     },
-    /// The body is not the one that was stored.
+    /// The body does not match its CRC.
     #[error("body crc {stored:#010X}, but the body has {computed:#010X}")]
     BadCrc {
-        /// As stored.
+        /// The CRC stored in the record.
         stored: u32,
         /// The CRC computed from the body.
         computed: u32,
     },
-    /// A port above 65535 or a topic that is not UTF-8: no broker writes these.
+    /// A port is above 65535 or the topic is not UTF-8. No broker writes such a record.
     #[error("{field} of the record is malformed")]
     Malformed {
-        /// Which field.
+        /// The name of the malformed field.
         field: &'static str,
     },
 }
@@ -90,7 +90,7 @@ pub enum RecordError {
 /// read again do not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyCrc {
-    /// Compare; an empty body is never compared, as in Java.
+    /// Verify the CRC. As in Java, an empty body is not verified.
     Check,
     /// Skip the comparison and trust the store.
     Trust,
@@ -110,10 +110,11 @@ pub struct RecordHeader {
 pub type RecordHead = RecordHeader;
 
 impl RecordHeader {
-    /// Reads size and magic.
+    /// Parses the record's size and magic number.
     ///
     /// # Errors
-    /// Fewer than eight bytes, the filler at the end of a file, another magic, or a size no record has.
+    /// There are fewer than eight bytes, the bytes are the end-of-file filler, the magic number is unknown, or the size
+    /// is below the minimum.
     pub fn parse(bytes: &[u8]) -> Result<RecordHeader, RecordError> {
         let words = bytes
             .first_chunk::<BLANK_SIZE>()
@@ -195,7 +196,7 @@ impl<'a> RecordFrame<'a> {
     }
 }
 
-/// A stored record, every field of it; texts and body borrow from the log.
+/// A fully parsed record. Its topic, body and properties borrow from the parsed bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
     /// The whole record.
@@ -204,15 +205,15 @@ pub struct RecordView<'a> {
     pub magic: i32,
     /// CRC-32 of the body & 0x7FFFFFFF; 0 without a body.
     pub body_crc: u32,
-    /// Queue.
+    /// The queue id.
     pub queue_id: QueueId,
-    /// The user's flag.
+    /// An application-defined flag, which the broker does not interpret.
     pub flag: i32,
     /// The queue offset; 0 for prepared and rolled back messages.
     pub queue_offset: QueueOffset,
     /// The commit log offset stored in the record.
     pub physical_offset: PhysicalOffset,
-    /// Bits of `sys_flag`.
+    /// The message's system flag bits, defined in `protocol::sys_flag`.
     pub sys_flag: i32,
     /// When the client made the message.
     pub born_timestamp: Millis,
@@ -230,15 +231,15 @@ pub struct RecordView<'a> {
     pub body: &'a [u8],
     /// Topic.
     pub topic: &'a str,
-    /// Properties as stored (`properties`).
+    /// The encoded properties (see `protocol::properties`).
     pub properties: &'a [u8],
 }
 
 impl<'a> RecordView<'a> {
-    /// Reads the record at the start of `bytes`; what follows it is not looked at.
+    /// Parses the record at the start of `bytes` and ignores any bytes after it.
     ///
     /// # Errors
-    /// [`RecordError`] with what is there instead.
+    /// [`RecordError`] if the bytes do not start with a valid record.
     pub fn parse(bytes: &'a [u8], body_crc: BodyCrc) -> Result<RecordView<'a>, RecordError> {
         let header = RecordHeader::parse(bytes)?;
         let bytes = bytes
@@ -300,20 +301,21 @@ impl<'a> RecordView<'a> {
         properties::get_stored(self.properties, name)
     }
 
-    /// The properties as text; what is not UTF-8 in them becomes U+FFFD, as when Java reads them.
+    /// Returns the properties as text. As in Java, invalid UTF-8 becomes U+FFFD.
     #[must_use]
     pub fn properties_text(&self) -> std::borrow::Cow<'a, str> {
         // Try strict UTF-8 validation first, because it is many times faster than the lossy conversion.
         str::from_utf8(self.properties).map_or_else(|_| String::from_utf8_lossy(self.properties), Into::into)
     }
 
-    /// `offsetMsgId`.
+    /// Returns the `offsetMsgId`, which encodes the broker's address and the commit log offset.
     #[must_use]
     pub fn message_id(&self) -> String {
         message_id::encode(self.store_host, self.physical_offset)
     }
 
-    /// The same message as a new record: the start of a retry, a delayed delivery or a committed transaction.
+    /// Returns the message as a new record, so that it can be stored again for a retry, a delayed delivery or a
+    /// committed transaction.
     #[must_use]
     pub fn to_new(&self) -> NewRecord<'a> {
         NewRecord {
@@ -332,7 +334,7 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// The CRC stored with a body: Java keeps 31 bits.
+/// Computes the CRC stored with a body. As in Java, it is the lower 31 bits of the CRC-32.
 #[must_use]
 pub fn body_crc(body: &[u8]) -> u32 {
     crc32fast::hash(body) & 0x7FFF_FFFF
@@ -403,9 +405,9 @@ impl<'a> Reader<'a> {
 pub struct NewRecord<'a> {
     /// Topic.
     pub topic: &'a str,
-    /// Queue.
+    /// The queue id.
     pub queue_id: QueueId,
-    /// The user's flag.
+    /// An application-defined flag, which the broker does not interpret.
     pub flag: i32,
     /// Bits of `sys_flag`; the two bits for IPv6 are set from the hosts.
     pub sys_flag: i32,
@@ -462,8 +464,8 @@ pub fn size_of(record: &NewRecord<'_>) -> usize {
     RECORD_SIZE_MIN + host(&record.born_host) + host(&record.store_host) + topic_length + variable_bytes
 }
 
-/// Appends the record with queue offset, physical offset and store timestamp 0, for [`patch`] to fill in under the
-/// append; returns its size.
+/// Appends the encoded record to `out` and returns its size. The queue offset, commit log offset and store timestamp
+/// are left at 0; [`patch`] fills them in when the record is appended to the commit log.
 ///
 /// # Errors
 /// A length does not fit in its field; nothing is appended.
@@ -539,7 +541,8 @@ fn store_timestamp_at(record: &[u8]) -> usize {
     BORN_HOST_AT + if v6 { 20 } else { 8 }
 }
 
-/// The filler that closes a file with `remaining` bytes left in it, itself included.
+/// Returns the filler that ends a commit log file. `remaining` is the number of bytes left in the file, including the
+/// filler.
 #[must_use]
 pub fn blank(remaining: i32) -> [u8; BLANK_SIZE] {
     let mut bytes = [0; BLANK_SIZE];

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::value::{Incomparable, Value, compare, compare_numeric};
 
-/// The cost of one node of an expression, beside the bytes that it scans.
+/// The fixed cost of evaluating one node. One unit of cost is about the work of scanning one byte.
 const NODE_COST: usize = 10;
 
 /// A property, as an index into the distinct names that the expression uses.
@@ -28,12 +28,12 @@ pub(super) enum Expression {
     Equal(Box<[Expression; 2]>),
     IsNull(Box<Expression>),
     Comparison(ComparisonOp, Box<[Expression; 2]>),
-    /// `x BETWEEN low AND high`, or NOT.
+    /// `x [NOT] BETWEEN low AND high`.
     Between {
         operands: Box<[Expression; 3]>,
         negated: bool,
     },
-    /// `property IN (texts)`, or NOT. The texts are sorted.
+    /// `property [NOT] IN (strings)`. The strings are sorted.
     In {
         property: PropertyIndex,
         texts: Vec<String>,
@@ -148,7 +148,7 @@ impl Expression {
         }
     }
 
-    /// Whether a message meets it; `None` is SQL's unknown.
+    /// Evaluates the expression as a condition on a message's properties; `None` is SQL's unknown.
     pub(super) fn evaluate<'a>(&'a self, properties: &Properties<'a>) -> ConditionResult {
         match self {
             Expression::Literal(_) | Expression::Property(_) | Expression::Negative(_) => {
@@ -176,7 +176,7 @@ impl Expression {
                 Ok(properties[*property].map(|text| is_listed(text) != *negated))
             }
             Expression::Substring { position, operand, pattern, negated } => {
-                // Unlike other conditions these are false, not unknown, without the property.
+                // If the property is absent, substring conditions are false, whereas other conditions are unknown.
                 let found = if pattern.is_empty() { None } else { operand.value(properties)? };
                 Ok(Some(matches!(found, Some(Value::Text(text)) if position.matches(text, pattern) != *negated)))
             }

@@ -2,7 +2,7 @@
 
 use super::SyntaxError;
 
-/// Characters of the expression that an error shows.
+/// The number of characters of the expression that are quoted in an error.
 const ERROR_CONTEXT_CHARS: usize = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl<'t> Lexer<'t> {
         Ok((start, token))
     }
 
-    /// An error at a byte of the expression.
+    /// Creates a syntax error at the byte `position` of the expression.
     pub(super) fn error(&self, position: usize, reason: &'static str) -> SyntaxError {
         SyntaxError {
             place: self.text[..position].chars().count(),

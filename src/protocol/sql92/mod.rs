@@ -47,7 +47,7 @@ pub struct SyntaxError {
     pub place: usize,
     /// The text at that position; empty at the end of the expression.
     pub found: String,
-    /// What is wrong with it.
+    /// A description of the error.
     pub reason: &'static str,
 }
 
@@ -79,10 +79,10 @@ pub struct Filter {
 impl Eq for Filter {}
 
 impl Filter {
-    /// Reads an expression.
+    /// Parses a filter expression.
     ///
     /// # Errors
-    /// [`SyntaxError`] with the place.
+    /// [`SyntaxError`] with the position of the error.
     pub fn parse(text: &str) -> Result<Filter, SyntaxError> {
         parser::parse(text)
     }

@@ -18,7 +18,7 @@ use super::{Filter, LENGTH_MAX, NESTING_MAX, SyntaxError};
 
 type ParseResult = Result<Expression, SyntaxError>;
 
-/// Parses the condition that a text begins with.
+/// Parses the condition at the start of `text`. As in Java, any text after it is ignored.
 pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
     let lexer = Lexer::new(text);
     if text.len() > LENGTH_MAX {

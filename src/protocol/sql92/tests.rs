@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// a=5, t=text, b=true, x=1.5
+/// The encoded properties a=5, t=text, b=true and x=1.5. The expressions use `none` and `nothing` for absent
+/// properties.
 const PROPERTIES: &str = "a\u{1}5\u{2}t\u{1}text\u{2}b\u{1}true\u{2}x\u{1}1.5\u{2}";
 
 fn check(expression: &str, expected: Result<Option<bool>, Incomparable>) {

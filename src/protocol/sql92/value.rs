@@ -50,7 +50,7 @@ pub(super) fn compare(left: Value<&str>, right: Value<&str>) -> Result<Ordering,
     Ok(match (left, right) {
         (Value::Text(left), Value::Text(right)) => left.cmp(right),
         (Value::Text(text), Value::Boolean(right)) => text.eq_ignore_ascii_case("true").cmp(&right),
-        // Java's own mistake: `TRUE = a` fails where `a = TRUE` works.
+        // This reproduces a Java bug: `TRUE = a` fails although `a = TRUE` works.
         (Value::Boolean(_), Value::Text(_)) => return Err(Incomparable),
         (Value::Text(text), number) => compare(parse_as_type_of(number, text)?, number)?,
         (number, Value::Text(text)) => compare(number, parse_as_type_of(number, text)?)?,
@@ -70,7 +70,7 @@ pub(super) fn compare_numeric(left: Value<&str>, right: Value<&str>) -> Result<O
     }
 }
 
-/// A text as a number of the same type as another one.
+/// Parses `text` as a number of the same type as `number`.
 fn parse_as_type_of<'t>(number: Value<&str>, text: &str) -> Result<Value<&'t str>, Incomparable> {
     match number {
         Value::Int(_) => text.parse().map(Value::Int).map_err(|_| Incomparable),

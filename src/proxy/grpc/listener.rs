@@ -43,7 +43,8 @@ pub(in crate::proxy) struct Peer {
     pub local: SocketAddr,
     pub requests: Arc<Account>,
     pub responses: Arc<Account>,
-    /// Permits for long polls. There are fewer permits than allowed streams, so a stream is always free for an ack.
+    /// Permits for long polls. There are half as many permits as allowed streams, so a stream is always free for an
+    /// ack.
     pub long_polls: Semaphore,
     /// The start of the latest call, in milliseconds of the monotonic clock.
     last_call: AtomicI64,
@@ -161,7 +162,7 @@ async fn accept_calls(
                 let metadata = socket.take_metadata(respond.stream_id());
                 was_used = true;
                 // A call keeps running after its client cancels it, but no longer counts against the HTTP/2 stream
-                // limit. This check bounds such calls too.
+                // limit. To leave room for such calls and still bound them, allow twice the stream limit in total.
                 match calls.len() / 2 < options.calls_per_connection as usize {
                     // Calls are exempt from Tokio's cooperative budget, because the socket's budget already bounds
                     // them. A call that the runtime deferred could get stuck on a thread that blocks (see

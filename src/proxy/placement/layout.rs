@@ -1,5 +1,5 @@
-//! The set of queues over which a topic's ordering keys (message groups and lite topics) are hashed. This module does
-//! no I/O.
+//! A topic's queue layout: the set of queues over which its ordering keys (message groups and lite topics) are hashed.
+//! A broker is called absent while it has no writable master. This module does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Queue selection for message groups and lite topics. A hash of the name (the key) selects one of the topic's queues.
+//! The list of queues that the hash selects from is the topic's layout. A broker is called absent while it has no
+//! writable master.
 //!
 //! ```text
 //! route: the brokers that are writable now --+
@@ -124,9 +126,9 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
     deleted
 }
 
-/// Returns the brokers that this Proxy is about to mark as absent but that no longer have the topic. The layout may
-/// belong to a deleted topic of the same name. Keys placed by such a layout would move, and lose their ordering, when
-/// [`watch`] corrects it.
+/// Returns the brokers that this Proxy is about to mark as absent but that no longer have the topic. This happens when
+/// the stored layout belongs to a deleted topic of the same name. Such brokers must be removed now: if [`watch`]
+/// removed them later, the keys would move and lose their ordering.
 async fn newly_deleted(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
     let cached = shared.placements.layouts.peek(topic);
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };

@@ -18,7 +18,7 @@ const POLL_TIME_MAX: Duration = Duration::from_secs(300);
 pub(super) enum Destination {
     /// The broker of this name.
     Broker(String),
-    /// The broker of this topic, if it has just one.
+    /// The only broker that has this topic. The request is rejected if several have it.
     OnlyBrokerOf(String),
     /// Any broker of this topic.
     AnyBrokerOf(String),
@@ -26,11 +26,11 @@ pub(super) enum Destination {
     EachBrokerOf(String),
     /// Any broker that knows the consumers of this group.
     BrokerOfGroup(String),
-    /// All brokers that the client uses.
+    /// A heartbeat, which goes to all brokers that the client uses.
     Heartbeat,
-    /// All brokers that know the client.
+    /// An unregistration, which goes to all brokers that know the client.
     Unregister,
-    /// A NameServer. The broker addresses in its response are replaced with the Proxy's address.
+    /// A NameServer, for a route query. The broker addresses in its response are replaced with the Proxy's address.
     Route,
 }
 

@@ -19,11 +19,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of a link's requests in flight at the broker, not counting long polls. Further requests wait.
 const CALLS_MAX: u32 = 256;
 
-/// Backpressure applies to a client's polls when it has more requests in flight than this. This many responses can be
-/// queued for a client even if each carries a 4 MiB message.
+/// When a client has more requests in flight than this, each of its polls first waits for space in the client's
+/// response buffer. That buffer can hold this many responses of 4 MiB each.
 const BACKPRESSURE_THRESHOLD: usize = 8;
 
-/// The longest time for which a slow broker can delay the client's pulls from other brokers.
+/// How long a poll may hold the client's read permit while its broker is slow. The client's polls to other brokers wait
+/// for that permit, so this bounds their delay.
 const READ_PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// A client request that is waiting to be forwarded to a broker.
@@ -127,8 +128,9 @@ impl Link {
 }
 
 /// Forwards a long poll with backpressure. A consumer with a backlog polls all of its queues at once, and the combined
-/// responses may exceed what can be buffered for it. So a pull or pop first waits until the client has buffer space,
-/// and then fetches without waiting. It becomes a long poll at the broker only if that finds nothing.
+/// responses may exceed what can be buffered for it. So a pull or pop first waits for a read permit, which it gets when
+/// the client has buffer space. It then fetches the messages that are available right now, and becomes a long poll at
+/// the broker only if there are none.
 async fn poll(
     broker: &Connection,
     command: Command,

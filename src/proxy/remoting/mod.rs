@@ -1,15 +1,15 @@
 //! The Proxy for remoting clients. Its single address acts as their NameServer and as all of their brokers.
 //!
 //! ```text
-//!  remotingListenPort -> PROXY header, TLS -> "PRI " -> gRPC
+//!  remotingListenPort -> PROXY protocol header, TLS -> HTTP/2 preface -> gRPC
 //!                                   |
 //!                                 frames -> relay (one for each client) -> link (one for each of its brokers) <==> broker
 //!                                             '- destination: selects the broker for a request
 //! ```
 //!
-//! Each client has a dedicated connection to each broker that it uses, so brokers see it as if it had connected
-//! directly. Rebalancing, transaction check-backs, replies and `mqadmin consumerConnection` therefore need no support
-//! from the Proxy, and Proxies need no coordination.
+//! Each client has a dedicated connection (a link) to each broker that it uses, so brokers see it as if it had
+//! connected directly. Rebalancing, transaction check-backs, replies and `mqadmin consumerConnection` therefore need no
+//! support from the Proxy, and Proxies need no coordination.
 //!
 //! Invariants:
 //! - Except for pulls, requests that name a broker reach it in arrival order and after the client's latest heartbeat,

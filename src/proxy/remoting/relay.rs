@@ -1,5 +1,5 @@
-//! The Proxy's state for one remoting client: its links to brokers and its latest heartbeat. The state is dropped when
-//! the client disconnects.
+//! The Proxy's state for one remoting client: its latest heartbeat, and its links, the broker connections that are
+//! dedicated to it (`link.rs`). The state is dropped when the client disconnects.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::identity;
@@ -30,7 +30,8 @@ const LINKS_MAX: usize = 1024;
 /// The maximum number of requests that one client may have queued for one broker.
 const JOBS_MAX: usize = 8192;
 
-/// The maximum number of a client's queries by key that are tracked until they have gone to every broker.
+/// The maximum number of entries in `State::queries`, which tracks a client's QUERY_MESSAGE requests until each has
+/// gone to every broker.
 const QUERIES_MAX: usize = 256;
 
 /// The maximum size of a heartbeat body in bytes.

@@ -76,8 +76,8 @@ async fn take_delivery<'a>(
     lite_topic: &'a str,
 ) -> Result<Delivery<'a>, Error> {
     let (shared, receipt) = (caller.shared(), Receipt::parse(receipt)?);
-    // A regular group may consume a whole parent topic, and its clients still name the lite topic. So the group
-    // determines whether this is a lite delivery.
+    // Ordinary consumer groups can also consume the parent topic of lite topics, and their clients also send the lite
+    // topic's name. The name alone is therefore not enough: the group must be a lite group too.
     let is_lite = !lite_topic.is_empty() && {
         let route = shared.routes.topic(topic).await?;
         metadata::group(shared, group, Some(&route), CACHE_MAX_AGE).await?.lite_parent().is_some()

@@ -110,8 +110,8 @@ pub(in crate::proxy) async fn heartbeat(
             ));
         }
         ClientType::Unspecified | ClientType::Producer => {}
-        // Record the group so that the consumer is registered with its brokers. Another Proxy may be renewing its
-        // messages, and checks with the brokers that it is alive.
+        // Record the group, so that this Proxy registers the consumer with its brokers. Another Proxy may be renewing
+        // the invisible time of the consumer's messages, and asks the brokers whether the consumer is still registered.
         kind @ (ClientType::PushConsumer | ClientType::LitePushConsumer) => {
             session.observe_group(required_group(&request.group)?, kind == ClientType::LitePushConsumer);
         }

@@ -1,5 +1,8 @@
 //! The ReceiveMessage call, which pops messages from one broker. The response stream consists of a status, the messages
 //! and the delivery timestamp.
+//!
+//! A lease is the Proxy's record of a message that a push consumer has not acknowledged yet. The Proxy keeps renewing
+//! the invisible time of such a message (`session/leases.rs`).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -250,9 +253,9 @@ impl<'a> ReceivePoll<'a> {
         }
     }
 
-    /// Returns the lease time for a push consumer, which mqcontainer brokers use instead of the invisible time. Java
-    /// brokers ignore the field. The time in the response shows which value the broker used, so the two are made to
-    /// differ.
+    /// For a push consumer, returns the short invisible time that the Proxy will keep renewing. mqcontainer brokers use
+    /// it instead of `invisible_time`, and Java brokers ignore it. The Proxy learns from the time in the response which
+    /// value the broker used, so 1 ms is added if the two are equal.
     fn lease_time(&self) -> Option<i64> {
         let time = millis(self.caller.shared().options.lease_time);
         self.auto_renew.then_some(time + i64::from(time == self.invisible_time))

@@ -85,9 +85,11 @@ fn queue(
     }
 }
 
-/// Returns the endpoints to put in routes: the advertised address, else the client's access point, else the local
-/// address of its connection. An access point with several addresses is kept whole, because clients fail over to the
-/// next address immediately but fetch a new route only after 30 s, or never.
+/// Returns the endpoints to put in routes. In order of preference, these are the advertised address, the access point
+/// that the client was configured with, and the local address of its connection.
+///
+/// If the access point has several addresses, all are returned. Clients fail over between them immediately, whereas
+/// they fetch a new route only after 30 s, or never.
 fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<Endpoints, Error> {
     let shared = caller.shared();
     if let Some(advertised) = parse_endpoints(&shared.options.advertised) {

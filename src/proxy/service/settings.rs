@@ -22,7 +22,7 @@ const DEFAULT_RETRY_SECONDS: [i64; 18] =
 /// The maximum encoded size of one client's settings. They take many times as much memory once decoded.
 const SETTINGS_BYTES_MAX: usize = 128 * 1024;
 
-/// Fills in the server's part of `settings`, and returns the profile that the client's part describes.
+/// Fills in the server's part of `settings`. Returns the group and topics that the client has declared in its part.
 pub(super) async fn complete_settings(shared: &Shared, settings: &mut Settings) -> Result<ClientProfile, Error> {
     require!(
         prost::Message::encoded_len(settings) <= SETTINGS_BYTES_MAX,

@@ -1,5 +1,9 @@
-//! Leases: the unacknowledged messages that a push consumer holds, and the schedule for renewing their invisible time.
-//! This module does no I/O.
+//! Leases. A lease is the Proxy's record of a message that a push consumer has received and not yet acknowledged. This
+//! module schedules the renewal of each such message's invisible time, and does no I/O.
+//!
+//! The tests write receipt handles as text, such as `0 0 60000 0 0 a 0 0 7 r`. The fields that matter are the second
+//! (pop time), the third (invisible time in milliseconds), the sixth (broker name) and the ninth (commit log offset). A
+//! final `r` means that the Proxy renews the message.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -87,9 +91,9 @@ impl Leases {
 
     /// Stops renewing the messages that may have been in transit when the client's connection broke at `now`.
     ///
-    /// The client's last call from `peer` started at `last_call`, and the connection may have been dead since then.
-    /// Behind a load balancer, messages recently sent over the Proxy's other connections also passed through the broken
-    /// one.
+    /// The connection from `peer` is only known to have worked until `last_call`, the start of its last call. Messages
+    /// recently sent over the client's other connections are affected too, because a load balancer may have funnelled
+    /// those connections into the broken one.
     pub(super) fn on_connection_lost(&mut self, peer: SocketAddr, last_call: Duration, now: Duration) {
         for lease in self.0.values_mut() {
             let alive_until = if lease.delivered_via == peer { last_call } else { now };

@@ -1,15 +1,16 @@
 //! Liveness check for a consumer that has stopped calling this Proxy: it is either dead or calling another Proxy. This
 //! module does no I/O.
 //!
-//! A Proxy keeps a consumer registered with its brokers only while it receives calls from that consumer. After
-//! withdrawing its own registration, a Proxy can therefore learn from the brokers' consumer lists whether another Proxy
-//! is still in contact with the consumer.
+//! A Proxy keeps a consumer registered with its brokers only while it receives calls from that consumer. So this Proxy
+//! first withdraws its own registration of the consumer. If a broker still lists the consumer after that, another Proxy
+//! is in contact with it.
 
 use std::time::Duration;
 
 /// The state of a silent consumer that still holds messages.
 pub(super) struct LivenessCheck {
-    /// The silence after which a consumer counts as absent. The other times are fractions of it.
+    /// How long a consumer must make no calls before it counts as gone. The delays of the check are fractions of this
+    /// time.
     silence_timeout: Duration,
     /// The time of the next check, or `None` while the brokers are being queried.
     next_check: Option<Duration>,

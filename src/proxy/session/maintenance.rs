@@ -1,4 +1,7 @@
 //! Periodic session maintenance: lease renewal, heartbeats to brokers and session expiry.
+//!
+//! A session is the Proxy's state for one gRPC client. A lease is its record of a message that a push consumer has not
+//! acknowledged yet, and renewing the lease extends the message's invisible time at the broker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +30,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// The maximum number of concurrent visibility changes for one client's leases on one broker.
 const CONCURRENT_CHANGES_MAX: usize = 16;
 
-/// How long a poll waits for `drop_finished_leases`, and the minimum delay before another check if that one freed no
-/// lease.
+/// The longest that `drop_finished_leases` waits for the brokers. If it drops no lease, this is also the minimum time
+/// until it checks again.
 const LEASE_CHECK_TIME: Duration = Duration::from_secs(1);
 
 /// Maintains all sessions periodically until the Proxy stops.
@@ -99,9 +102,9 @@ async fn is_registered(shared: &Shared, broker: &str, group: &str, client: &str)
     }
 }
 
-/// Drops the leases of messages that the consumer has finished through another Proxy, so that they no longer count
-/// against this Proxy's limits. It finds them by renewing the leases early, which the broker rejects for finished
-/// messages.
+/// Drops the leases of messages that the consumer has acknowledged or otherwise finished through another Proxy, so that
+/// they no longer count against this Proxy's limits. It finds them by renewing the leases early, which the broker
+/// rejects for finished messages.
 pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session: &Arc<Session>) {
     let (options, now, before) = (&shared.options, shared.monotonic_now(), session.lease_count());
     let by_broker = {

@@ -151,7 +151,8 @@ impl Session {
         self.state().outbox().is_some()
     }
 
-    /// Tracks a delivered message until the client reports its outcome. Returns `false` if the session has ended.
+    /// Starts a lease, which tracks a delivered message until the client reports its outcome. Returns `false` if the
+    /// session has ended.
     pub(super) fn lease(&self, delivery: &Delivery<'_>, delivered_via: SocketAddr, now: Duration) -> bool {
         let mut state = self.state();
         state.leases.add(delivery, delivered_via, now);

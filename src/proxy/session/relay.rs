@@ -27,7 +27,7 @@ const CLIENT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of broker requests that may await a response from one client.
 const PENDING_REQUESTS_MAX: usize = 16;
 
-/// Handles the requests that a broker sends over one client's link.
+/// Handles the requests that a broker sends over a link, a connection that is dedicated to one client.
 pub(super) struct TelemetryRelay {
     pub(super) session: Weak<Session>,
     pub(super) broker: Arc<str>,

@@ -1,4 +1,5 @@
-//! Requests that this side of a connection sends to its peer, with or without a response.
+//! Requests that this side of a connection sends to its peer. A call waits for a response, and a push is one-way. Both
+//! are queued in the outbox, the connection's queue of commands to write.
 
 use std::time::Duration;
 

@@ -1,5 +1,10 @@
 //! The shared state of a connection: its handle, its outbox of commands to write, and the calls that await a response.
 //! Outgoing requests are in `calls`.
+//!
+//! Each connection has one task that reads and writes its socket. The task is "parked" while it has nothing to do, and
+//! "draining" while it finishes its responses before a shutdown. A push is a one-way request to the peer. A "read" in
+//! `begin_read` and related names is a store read for a response, which is throttled to the speed of the peer. A local
+//! connection is an in-process one, without a socket.
 
 mod calls;
 mod read_permit;
@@ -41,7 +46,7 @@ pub struct Connection {
 struct Shared {
     id: ConnectionId,
     peer: SocketAddr,
-    /// The address of a PROXY header, set before the first request.
+    /// The client's address from a PROXY protocol header, set before the first request.
     proxied: OnceLock<SocketAddr>,
     local: SocketAddr,
     transport: Arc<Transport>,
@@ -55,7 +60,7 @@ struct Shared {
 #[derive(Default)]
 struct Outbox {
     commands: VecDeque<Outgoing>,
-    /// Bytes of `commands` and of what the task has taken and not written yet.
+    /// Bytes of `commands`, plus those of commands that the task has taken but not yet written.
     bytes: usize,
     /// Upper bound on the queued bytes that bypassed [`ReadThrottle`]. Only these indicate a slow peer, because
     /// throttled reads already wait for it.
@@ -88,7 +93,7 @@ struct ParkedTask {
 pub(super) enum Writer {
     /// The connection's task, which is woken.
     Task,
-    /// The responder, shortly afterwards.
+    /// The caller that produced the response, which writes it shortly afterwards on its own thread.
     Responder,
 }
 
@@ -143,7 +148,7 @@ impl Connection {
         self.shared.id
     }
 
-    /// The peer's address: the one of the PROXY header if there was one.
+    /// Returns the peer's address, or the source address in the PROXY protocol header if there was one.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
         self.shared.proxied.get().copied().unwrap_or(self.shared.peer)
@@ -168,7 +173,8 @@ impl Connection {
         self.shared.inflight.load(Ordering::SeqCst) as usize
     }
 
-    /// Bytes of requests that one lane of a broker may hold now, see [`Transport::set_lane_count`].
+    /// Returns the bytes of requests that one lane (a class of a broker's requests that share an admission limit) may
+    /// hold now. See [`Transport::set_lane_count`].
     #[must_use]
     pub fn request_share(&self) -> usize {
         self.shared.transport.request_share()

@@ -1,10 +1,12 @@
-//! Backpressure for responses that are not read by the holder of their [`ReplySlot`](crate::remoting::ReplySlot).
+//! Backpressure for store reads that are made by code which does not hold the request's
+//! [`ReplySlot`](crate::remoting::ReplySlot), the handle for sending its response.
 //!
 //! ```text
 //! ReadPermit (an estimate) --read--> OutboundCharge (the bytes read) --dropped--> the response is in the outbox
 //! ```
 //!
-//! Both count against the peer's own limit and against `outbound_bytes`, as the read for a pull does.
+//! The outbox is the connection's queue of commands to write. Both the permit and the charge count against the peer's
+//! own limit and against the process-wide `Limits::outbound_bytes`, as the store read for a pull request does.
 
 use super::{Connection, ConnectionId, wake};
 
@@ -16,7 +18,7 @@ pub(crate) struct ReadPermit {
     bytes_read: Option<usize>,
 }
 
-/// Bytes in memory that are meant for a peer.
+/// Accounts for bytes that are held in memory for a peer's response, until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct OutboundCharge {
     connection: Connection,
@@ -34,7 +36,8 @@ impl Connection {
         self.begin_read().await.then(|| ReadPermit { connection: self.clone(), bytes_read: None })
     }
 
-    /// Counts bytes that are in memory already, so it may exceed the limits.
+    /// Charges bytes that are already in memory to this peer. The charge always succeeds, even if it exceeds the
+    /// limits.
     pub(crate) fn charge(&self, bytes: usize) -> OutboundCharge {
         self.outbox().throttle.charge(bytes, &self.shared.transport.outbound);
         OutboundCharge { connection: self.clone(), bytes }

@@ -131,8 +131,10 @@ impl FrameSink {
     }
 }
 
-/// Returns the epochs to announce to a Java slave, preceded by empty epochs at offset 0. A Java slave without a common
-/// epoch retries forever, and one that was master of an empty log has only an epoch that this log has since replaced.
+/// Returns the epochs to announce to a Java slave, preceded by empty epochs at offset 0.
+///
+/// A Java slave retries forever if it has no epoch in common with its master. A slave that was once master of an empty
+/// log has only an empty epoch, which this log has since replaced. The added epochs give such a slave a match.
 fn epochs_for_java(epochs: &Epochs) -> Vec<Epoch> {
     let first = epochs.list().first().filter(|first| first.start.0 == 0).map_or(0, |first| first.number);
     let empty =

@@ -1,4 +1,5 @@
-//! In-process replication link: a pair of bounded channels between a leader and a follower.
+//! In-process replication link: a pair of bounded channels between a leader (master) and a follower (slave). The hello
+//! is the follower's handshake, and the welcome is the leader's response.
 
 use std::fmt;
 

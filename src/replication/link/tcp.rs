@@ -1,4 +1,5 @@
-//! A TCP connection to or from an HA port.
+//! Replication link over a TCP connection to or from an HA port. The hello is the handshake of the follower (slave),
+//! and the welcome is the response of the leader (master).
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;

@@ -39,10 +39,11 @@ const RECORD_OVERHEAD_MAX: usize = 64 * 1024;
 pub(crate) struct Chunk {
     pub(crate) start: PhysicalOffset,
     pub(crate) bytes: Bytes,
-    /// The queues of the records, in log order, where known. Saves dispatch a table lookup, which is a CPU cache miss
-    /// with ten thousand topics.
+    /// The queues of the records, in log order, where known. With these, dispatch skips a queue table lookup, which is
+    /// a CPU cache miss with ten thousand topics.
     pub(crate) assignments: VecDeque<QueueAssignment>,
-    /// Digests of the records that dispatch does not need to parse, in log order.
+    /// Precomputed tags codes and index key hashes, in log order. Dispatch does not need to parse the records listed
+    /// here.
     pub(crate) digested: VecDeque<DigestedRecord>,
 }
 
@@ -90,7 +91,7 @@ pub(crate) struct Writer {
     end: PhysicalOffset,
     /// Start and length of a failed write that may have left bytes behind. They must be erased before the next write.
     failed_write: Option<(PhysicalOffset, usize)>,
-    /// Base offset of the newest file that is known to exist.
+    /// Base offset of the newest commit log file that is known to exist.
     prepared: Option<i64>,
 }
 
@@ -101,7 +102,8 @@ struct PendingWrite {
     /// The assigned queue offsets, which are released if the write fails.
     assignments: Vec<QueueAssignment>,
     digested: Vec<DigestedRecord>,
-    /// Whether a record of the latest entry has topic or properties that are all zeros within a disk sector.
+    /// Whether a record of the latest entry has topic or properties that are all zeros within a disk sector (see
+    /// `AppendOutcome::zero_sector_end`).
     has_zero_sector: bool,
 }
 
@@ -124,7 +126,8 @@ fn checked_size(record: &NewRecord<'_>, body_max: usize) -> Result<usize, Append
 
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>, end: PhysicalOffset) -> Writer {
-        // Recovery leaves the file that holds the end, if there is one, and no later file.
+        // After recovery, the file that contains `end` exists unless `end` is a file boundary, and no later file
+        // exists.
         let base = shared.log.base_of(end);
         let prepared = if base < end.0 { Some(base) } else { None };
         Writer { shared, file: None, buffer: BytesMut::new(), end, failed_write: None, prepared }
@@ -157,7 +160,8 @@ impl Writer {
         self.prepared = self.prepared.max(Some(base));
     }
 
-    /// Appends `count` entries, rejecting those that are invalid or for which the disk has no space.
+    /// Appends `count` entries, rejecting those that are invalid or for which the disk has no space. An entry is one
+    /// message or one batch; `entry` and `priority` look it up by its index.
     pub(crate) fn append<'a>(
         &mut self,
         count: usize,
@@ -190,7 +194,8 @@ impl Writer {
                 self.write(&mut pending, &mut outcome, true);
             }
             if outcome.failure.is_some() {
-                // A placeholder, replaced below with the real error for every entry that was not written.
+                // `Stopping` is only a placeholder here. It is replaced below with the real error for every entry that
+                // was not written.
                 outcome.results.push(Err(AppendError::NotWritable));
                 continue;
             }
@@ -271,7 +276,7 @@ impl Writer {
 
     fn remaining_in_file(&self) -> i64 {
         let position = self.position();
-        // Right after a full file the position is the start of one that is still empty.
+        // Right after a file is filled, the position is the start of the next file, so a whole file remains.
         self.shared.log.base_of(position) + self.shared.log.segment_bytes() - position.0
     }
 

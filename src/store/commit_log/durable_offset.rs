@@ -3,7 +3,7 @@
 //! After a power loss, recovery treats a record with an all-zero sector as a torn write. But a client may have sent
 //! those zeros. An fsync that covers such a record therefore saves its end offset here before any producer is
 //! acknowledged. Other fsyncs save the offset periodically, so that corruption in durable data is not mistaken for a
-//! torn tail either.
+//! torn tail (an incomplete last write) either.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,8 @@
 //! The flush policy of the commit log: decides when to fsync and tracks the confirmed offset. Does no I/O.
 //!
+//! The confirmed offset is the local limit up to which records may be dispatched to the consume queues and read. It is
+//! not the `confirmOffset` of RocketMQ's Controller mode.
+//!
 //! ```text
 //!   dispatched <= confirmed <= written          flushed <= written
 //!   SYNC_FLUSH: confirmed = flushed             ASYNC_FLUSH: confirmed = written
@@ -13,7 +16,7 @@ use super::durable_offset::SAVE_INTERVAL_BYTES;
 use crate::config::{Flush as Policy, FlushDiskType};
 use crate::protocol::ids::{Moment, PhysicalOffset, millis};
 
-/// Java counts dirty bytes in pages.
+/// The page size in which `flushCommitLogLeastPages` counts dirty bytes, as in Java.
 const PAGE_BYTES: i64 = 4096;
 /// This many dirty bytes trigger an fsync before the interval ends. A busy broker would otherwise accumulate 60 MiB,
 /// and writing that much at once stalls all writers on the device.
@@ -42,7 +45,9 @@ pub(crate) struct FlushState {
     last_thorough: Moment,
     /// Whether a caller has requested an immediate fsync of everything written.
     is_requested: bool,
-    /// End of the newest record with an all-zero sector (see `durable_offset`).
+    /// End of the newest record whose topic or properties are all zeros within a disk sector. After a power loss,
+    /// recovery would discard such a record as a torn write, unless the offset in the `durable` file shows that it was
+    /// fsynced.
     zero_sector_end: PhysicalOffset,
     /// The offset last saved in the `durable` file.
     durable_saved: PhysicalOffset,
@@ -82,15 +87,16 @@ impl FlushState {
         }
     }
 
-    /// Lowers the commit offset to `from`.
+    /// Lowers the commit offset to `from`, so that the log can be truncated there. Used only with
+    /// `Options::revocable_commits`, because a Controller may elect a master that lacks committed data.
     pub(crate) fn revoke(&mut self, from: PhysicalOffset) {
         if let Some(commit_state) = &mut self.commit_state {
             commit_state.committed = commit_state.committed.min(from);
         }
     }
 
-    /// Returns the commit offset, below which the log is never truncated. It is 0 for a log outside a replication
-    /// group.
+    /// Returns the commit offset. The log cannot be truncated below it unless it is lowered first. It is 0 for a log
+    /// outside a replication group.
     pub(crate) fn committed(&self) -> PhysicalOffset {
         self.commit_state.map_or(PhysicalOffset(0), |commit_state| commit_state.committed)
     }
@@ -122,7 +128,8 @@ impl FlushState {
         self.written = written;
     }
 
-    /// Notes the end of a record with an all-zero sector, so that the fsync covering it saves the durable offset.
+    /// Notes the end of a record with an all-zero sector, so that the fsync covering it also updates the `durable`
+    /// file. Without that, recovery would take the record for a torn write.
     pub(crate) fn note_zero_sector(&mut self, end: Option<PhysicalOffset>) {
         self.zero_sector_end = self.zero_sector_end.max(end.unwrap_or_default());
     }
@@ -131,7 +138,7 @@ impl FlushState {
     pub(crate) fn begin_at(&mut self, start: PhysicalOffset) {
         assert!(self.running.is_none() && self.flushed == self.written, "an empty log has nothing to fsync");
         (self.written, self.flushed) = (start, start);
-        // The sender has deleted everything before `start`, and only committed data is ever deleted.
+        // The leader has deleted everything before `start`, and only committed data is ever deleted.
         self.commit(start);
     }
 

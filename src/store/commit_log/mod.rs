@@ -12,7 +12,8 @@
 //! - A record is valid only at the physical offset that it contains, so stale bytes are never taken for a message.
 //! - A failed append releases its queue offsets and erases its bytes.
 //! - One fsync runs at a time. Appends made in the meantime share the next one (group commit).
-//! - With `SYNC_FLUSH`, only fsynced bytes are confirmed. In a DLedger group, only committed bytes are.
+//! - With `SYNC_FLUSH`, only fsynced bytes are confirmed, which means that they may be dispatched and read. In a
+//!   DLedger group, only committed bytes are confirmed.
 
 pub(super) mod append;
 pub(super) mod durable_offset;

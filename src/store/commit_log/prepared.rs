@@ -1,8 +1,9 @@
-//! Prepared messages: the part of an append that needs no store, namely the ranges of bodies and properties, the CRCs,
-//! the tags codes and the index key hashes.
+//! Prepared messages: messages for which the part of an append that needs no store is already done. That part computes
+//! the byte ranges of bodies and properties, the CRCs, the tags codes and the index key hashes. The term is unrelated
+//! to prepared (half) transactional messages.
 //!
-//! Any task can prepare messages. The store's owner then only assigns offsets and copies bytes, and dispatch does not
-//! parse the records again.
+//! Any task can prepare messages. The task that owns the store then only assigns offsets and copies bytes, and dispatch
+//! does not parse the records again.
 
 use std::ops::Range;
 

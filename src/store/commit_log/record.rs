@@ -157,8 +157,8 @@ mod tests {
             RecordParseResult::Record(record) => has_zero_sector(&record),
             found => panic!("a record must be valid whatever its properties contain: {found:?}"),
         };
-        // The properties begin at 91 + 9 + 4 = 104 of the record, byte 504 of the log: eight bytes in one sector, the
-        // rest in the next.
+        // The properties begin at byte 104 of the record (91 of fixed fields, 9 of topic, 4 of body), which is byte 504
+        // of the log. Eight bytes are thus in one sector, and the rest in the next.
         let mut bytes = sample(b"name\x01value-and-more\x02");
         assert!(!has_zeroed(&bytes));
         bytes[104..112].fill(0);

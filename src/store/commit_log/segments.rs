@@ -1,4 +1,4 @@
-//! The read side of the commit log: a contiguous sequence of files of equal length.
+//! The read side of the commit log: a contiguous sequence of files (segments) of equal length.
 //!
 //! ```text
 //!   start                                            written

@@ -27,8 +27,8 @@ const TOPICS_MAX: usize = 10_000;
 struct DeletionPoint {
     /// End of the log at the time of the deletion.
     end: PhysicalOffset,
-    /// Store time of the log's newest message at the deletion. Needed because newer messages can lie before `end` if
-    /// Java or a lost tail has shortened the log since.
+    /// Store time of the log's newest message at the deletion. `end` alone is not enough: if a Java broker or a crash
+    /// has since shortened the log, messages written after the deletion can lie before `end`.
     time: Millis,
 }
 

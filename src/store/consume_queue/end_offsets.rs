@@ -1,5 +1,5 @@
-//! The file `<storePathRootDir>/queueEnds`: max offsets of queues that cannot be derived from the commit log. They are
-//! reported by another broker or observed locally.
+//! The file `<storePathRootDir>/queueEnds`, which holds the max offsets ("ends") of queues that cannot be derived from
+//! the commit log. They are reported by another broker or observed locally.
 //!
 //! A replica whose log does not start at 0 never sees the expired messages of an idle queue. If it later gave that
 //! queue's next message offset 0, a consumer group at offset 40 would miss it. The replica therefore fetches the max
@@ -8,8 +8,8 @@
 //! offset is saved here too.
 //!
 //! Each line is `end queue topic`. Local data takes precedence: a message contains its own queue offset, and queue
-//! files determine the max offset. A reported end therefore applies only once this store assigns offsets, and only to
-//! queues without local data. Java ignores the file.
+//! files determine the max offset. A reported end therefore applies only once this store is the leader (master) and
+//! assigns offsets, and only to queues without local data. Java ignores the file.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,8 @@ pub(crate) struct QueueEndsFile {
     is_dirty: AtomicBool,
     /// Whether the file lacks the end of a queue whose messages have all expired locally. Locked during the save.
     has_unsaved_expired: Mutex<bool>,
-    /// Whether the start of the log was deleted before the file existed, and no broker has reported the ends since.
+    /// Whether the file may be missing queues: retention deleted the start of the log before the file existed, and no
+    /// broker has reported the ends since.
     is_partial: AtomicBool,
     /// Serializes writes to the file.
     write_lock: Mutex<()>,
@@ -57,7 +58,8 @@ impl QueueEndsFile {
         }
     }
 
-    /// Schedules a save if all messages of one of `queues` have expired and its end is not a reported one.
+    /// Schedules a save if, in one of `queues`, all messages have expired and the max offset differs from the reported
+    /// one.
     pub(crate) fn check_expired(&self, queues: &[Arc<Queue>]) {
         if queues.iter().any(|queue| queue.has_unreported_end()) {
             self.is_used.store(true, Ordering::Release);

@@ -23,7 +23,7 @@ pub const LITE_QUEUE: QueueId = QueueId(0);
 
 /// Hard limit on the number of lite topics, regardless of the properties that clients send.
 const TOPICS_MAX: usize = 2_000_000;
-/// Offsets from here on are corrupt and could not be stored in a queue file.
+/// Queue offsets of this value or more indicate corruption, and could not be stored in a queue file.
 const QUEUE_OFFSET_MAX: i64 = 1 << 48;
 
 /// Returns the lite queue named in the properties, if it belongs to `topic`.

@@ -22,7 +22,8 @@ pub const LITE_DELETIONS: QueueId = QueueId(0);
 /// One line of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LiteDeletion<'a> {
-    /// A lite topic has expired, unless a message reached the log between that decision and its record.
+    /// A lite topic has expired. The deletion is ignored if the queue received a message between the expiry decision
+    /// and this record.
     Expired {
         /// The name of its queue.
         queue: &'a str,
@@ -34,7 +35,7 @@ pub enum LiteDeletion<'a> {
 }
 
 impl<'a> LiteDeletion<'a> {
-    /// The deletions in the body of a record. Lines that a later release may add are skipped.
+    /// Parses the deletions in the body of a record. Unknown lines, which a later release may add, are skipped.
     pub fn parse_all(body: &'a [u8]) -> impl Iterator<Item = LiteDeletion<'a>> {
         std::str::from_utf8(body).unwrap_or_default().lines().filter_map(LiteDeletion::parse)
     }
@@ -61,8 +62,8 @@ impl fmt::Display for LiteDeletion<'_> {
     }
 }
 
-/// Removes the queues that a record deletes. Returns each name with its number of in-memory entries. The caller must
-/// schedule the deletion of their files.
+/// Removes the queues that a record deletes. Returns the name of each removed queue and the number of entries that it
+/// held in memory. The caller must schedule the deletion of their files.
 pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL || record.queue_id != LITE_DELETIONS || corruption::is_lost(record) {
         return Vec::new();

@@ -22,7 +22,8 @@ use crate::store::shared::Shared;
 pub(crate) struct NextOffsets {
     /// End of the log at the time of the scan.
     pub(crate) end: PhysicalOffset,
-    /// Each queue with its next offset and the position of its last record or tombstone.
+    /// Each queue with its next offset and the position of its last record or tombstone (the record that marks its
+    /// topic as deleted).
     queues: Vec<(Arc<Queue>, QueueOffset, PhysicalOffset)>,
     /// The DLedger metadata change records found by the scan, each with its position.
     pub(crate) metadata_changes: Vec<(PhysicalOffset, Bytes)>,

@@ -8,6 +8,9 @@
 //!
 //! An entry leaves the tail only after it is in the file. A reader that reads `file_end` under the lock therefore finds
 //! every entry on one side or the other, and may read the file without the lock.
+//!
+//! The queue table keeps two write lists to find the tails that need writing: one of all queues with a tail (`dirty`),
+//! and one of the queues with a long tail (`long`).
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -20,8 +23,8 @@ pub(crate) const UNIT_BYTES: usize = 20;
 /// Largest jump in queue offsets that is filled with blank entries. A larger jump restarts the queue at the new offset.
 pub(crate) const GAP_UNITS_MAX: i64 = 1 << 20;
 
-/// A tail with this many entries is long, meaning worth a write of its own. Shorter tails wait until all tails are
-/// written, since nothing needs them in the file earlier.
+/// A tail with at least this many entries is "long" and is written to its file on its own. Shorter tails wait until all
+/// tails are written together, since nothing needs them in the file earlier.
 const TAIL_UNITS_LONG: usize = 64;
 
 /// One entry of a consume queue.
@@ -29,9 +32,10 @@ const TAIL_UNITS_LONG: usize = 64;
 pub struct Unit {
     /// Where the record starts.
     pub physical: PhysicalOffset,
-    /// Bytes of the record.
+    /// Size of the record in bytes.
     pub size: i32,
-    /// Java's hash of the tags, 0 without tags; for the delay topic the time in milliseconds when it is due.
+    /// Java's hash of the tags, or 0 without tags. In the delay topic, it is the message's due time in milliseconds
+    /// instead.
     pub tags_code: i64,
 }
 
@@ -73,9 +77,9 @@ impl Unit {
 /// The offset range of a queue: `min` is the first readable message, and `max` is the offset of the next message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Range {
-    /// The oldest message whose record is still in the log.
+    /// Offset of the oldest message whose record is still in the log.
     pub min: QueueOffset,
-    /// One after the newest.
+    /// Offset of the newest message plus one.
     pub max: QueueOffset,
 }
 
@@ -101,8 +105,8 @@ struct State {
     first_file: Option<i64>,
     /// The offset for the next message that is appended to the log, at or above `max`.
     next_offset: i64,
-    /// Whether `next_offset` accounts for records that may not be dispatched yet (see `assign_from`). False for a queue
-    /// created since then, which has only its dispatched entries.
+    /// Whether `assign_from` set `next_offset` by counting records that are in the log but may not be dispatched yet.
+    /// It is false for a queue created after that count, whose records are all dispatched.
     has_counted_offsets: bool,
     /// The max offset reported by another broker (see `end_offsets.rs`), or 0 if there is none.
     reported_end: i64,
@@ -114,7 +118,8 @@ struct State {
     is_dirty: bool,
     /// Whether the queue is on the list of queues with long tails.
     is_long: bool,
-    /// Whether the queue was last written because its tail was long, rather than in a write of all tails.
+    /// Whether the queue has high traffic: it was last written because its tail was long, rather than in a write of all
+    /// tails. Such a tail gets its own allocation (see `Tail::push`).
     is_busy: bool,
 }
 
@@ -152,7 +157,8 @@ pub(crate) enum TailSelection {
     Long,
 }
 
-/// The write lists to which a queue must be added because it is not on them yet.
+/// The write lists to which the caller must add a queue. A field is `true` if the queue belongs on that list and is not
+/// on it yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WriteLists {
     /// The list of queues with entries in memory.
@@ -171,7 +177,8 @@ pub(crate) enum OffsetSource {
     Local,
     /// The master assigned the offset. Its log is authoritative, so the queue adapts to any jump.
     Replicated,
-    /// A former master assigned the offset, and this store already assigns offsets to later records.
+    /// A former master assigned the offset. This store has since become master and assigns the offsets of later
+    /// records.
     Inherited,
     /// Recovery read the offset from a log that may be corrupt. Only a restart at 0, as for a recreated topic, is
     /// accepted without further checks.
@@ -252,7 +259,8 @@ impl Queue {
         QueueOffset(self.lock().next_offset)
     }
 
-    /// Returns the next offset to assign, if it may account for messages that follow the record being dispatched.
+    /// Returns the next offset to assign if offsets may already have been assigned to messages that follow the record
+    /// being dispatched. `offset_source` is that record's.
     pub(super) fn next_offset_if_ahead(&self, offset_source: OffsetSource) -> Option<QueueOffset> {
         let state = self.lock();
         let is_ahead = match offset_source {
@@ -360,7 +368,8 @@ impl Queue {
         if state.has_no_data() { state.max().max(state.reported_end) } else { state.max() }
     }
 
-    /// Returns the max offset according to local data only, or 0 if there is none.
+    /// Returns the number of messages that the queue has ever held, including expired ones. This is its max offset, or
+    /// 0 if the queue has no local data.
     pub(crate) fn message_count(&self) -> i64 {
         let state = self.lock();
         if state.has_no_data() { 0 } else { state.max() }
@@ -386,7 +395,8 @@ impl Queue {
         state.first_file.is_some_and(|first| first <= unit) && unit < state.file_end
     }
 
-    /// Returns the lists to which the queue must be added again after it was taken from one but not written.
+    /// Records that the queue was taken off a write list but not written. Returns the lists to which the caller must
+    /// add it again.
     pub(crate) fn relist(&self, taken_from: TailSelection) -> WriteLists {
         let mut state = self.lock();
         match taken_from {

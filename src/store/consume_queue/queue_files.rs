@@ -69,7 +69,8 @@ impl UnitPageReader<'_> {
     }
 }
 
-/// Loading, which runs at startup before there are readers, and trimming.
+/// Loading of the queues, which runs at startup before there are readers, and erasing of stale entries from their
+/// files.
 impl QueueTable {
     /// Loads all queues, leaving out entries that point at or after `recovery_start`, which recovery rebuilds from the
     /// log. Returns the queues that had such entries.
@@ -211,7 +212,7 @@ impl QueueTable {
         if removed { disk.sync_dir(&dir).map_err(Error::io("sync", &dir)) } else { Ok(()) }
     }
 
-    /// Returns whether entry `at` of a file has any non-zero byte.
+    /// Returns whether entry number `at` of the file that starts at queue offset `file` has any non-zero byte.
     fn has_data_at(&self, queue: &Queue, file: i64, at: i64) -> Result<bool, Error> {
         match self.read_file(queue, file, at, 1, ReadMode::Blocking) {
             Ok(units) => Ok(units.first().is_some_and(|unit| unit.to_bytes() != [0; UNIT_BYTES])),

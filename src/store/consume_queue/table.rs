@@ -1,4 +1,7 @@
 //! All consume queues of a store and their files: `consumequeue/TOPIC/QUEUE/00000000000000000000`.
+//!
+//! A unit is one 20-byte queue entry. A queue's tail is its newest entries, which are in memory and not yet in a file.
+//! A file is identified by the queue offset of its first entry.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -174,8 +177,9 @@ impl QueueTable {
     /// Removes a topic's queues while the record that deletes them is dispatched. Returns their number of in-memory
     /// entries. The caller must then run [`QueueTable::delete_files`].
     ///
-    /// The next message recreates a queue at offset 0. If the leader has already assigned offsets to messages after the
-    /// record, the new queue starts with those offsets instead, so that no send has to wait for a deletion to commit.
+    /// Normally the next message recreates a queue at offset 0. But the leader does not make sends wait for a deletion
+    /// to commit, so it may already have assigned offsets to messages after the record. In that case the new queue
+    /// continues with those offsets.
     pub(super) fn remove_at_record(&self, topic: &str, numbering: OffsetSource) -> usize {
         let mut units = 0;
         for old in self.remove(topic) {
@@ -422,7 +426,7 @@ impl QueueTable {
         handle.sync().map_err(Error::io("sync", &path))
     }
 
-    /// The largest position that any queue points to.
+    /// Returns the largest commit log position that any queue entry points to.
     pub(crate) fn newest_physical(&self) -> Result<Option<PhysicalOffset>, Error> {
         let mut newest = None;
         for queue in self.all() {

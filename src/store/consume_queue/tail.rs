@@ -1,11 +1,13 @@
-//! The in-memory tail of a consume queue: its newest entries, which are not yet in a file.
+//! The in-memory tail of a consume queue: its newest entries (units), which are not yet in a file. Small tails share
+//! large allocations, called slabs. Here, the tails of queues a, b and c grow from 4 to 16 to 64 entries:
 //!
 //! ```text
-//!  Slabs   |4 entries of a|4 of b|16 of a|4 of c|16 of b|64 of a| free ...    one allocation shared by all tails
+//!  slab   |4 entries of a|4 of b|16 of a|4 of c|16 of b|64 of a| free ...
 //! ```
 //!
 //! Forty thousand separately allocated tails would fragment the heap and scatter all other allocations. With tails on
-//! the heap, `_int_malloc` took 10% of the time of a send. With slabs it takes 6%, compared with 3% for a single topic.
+//! the heap, glibc's `_int_malloc` took 10% of the time of a send. With slabs it takes 6%, compared with 3% for a
+//! single topic.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -37,7 +39,8 @@ impl Slabs {
         std::mem::replace(&mut *slab, rest)
     }
 
-    /// Drops the current slab before all tails are written, so that new tails do not keep it alive.
+    /// Drops the allocator's reference to the current slab. Called before all tails are written, so that tails created
+    /// afterwards use a new slab and this one can be freed.
     pub(super) fn release_current(&self) {
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = BytesMut::new();
     }
@@ -59,8 +62,8 @@ impl Tail {
         self.bytes.is_empty()
     }
 
-    /// Appends an entry. A busy tail does not allocate from the slabs, because other queues' tails would keep that
-    /// memory alive after it is written.
+    /// Appends an entry. `is_busy` says that the queue has high traffic. Its tail then does not allocate from the
+    /// slabs, because other queues' tails would keep that memory alive after this tail is written.
     pub(crate) fn push(&mut self, unit: Unit, slabs: &Slabs, is_busy: bool) {
         if self.bytes.capacity() < self.bytes.len() + UNIT_BYTES {
             let units = (self.len() * 4).max(UNITS_MIN);

@@ -35,10 +35,11 @@ pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
     str::from_utf8(tombstone.body).ok().filter(|_| !corruption::is_lost(tombstone))
 }
 
-/// Removes the queues of a tombstone's topic, if it has any. Returns the topic with its number of in-memory entries.
-/// The caller must schedule the deletion of the files.
+/// Removes the queues of a tombstone's topic, if it has any. Returns the topic and the number of entries that its
+/// queues held in memory. The caller must schedule the deletion of the files.
 pub(crate) fn apply(shared: &Shared, tombstone: &RecordView<'_>, numbering: OffsetSource) -> Option<(String, usize)> {
-    // The leader that wrote the tombstone deleted the queues then. Those that it has now belong to a new topic.
+    // If this store wrote the tombstone, it deleted the queues at that time. Any queues that it has now belong to a
+    // recreated topic.
     let topic =
         deleted_topic(tombstone).filter(|topic| numbering != OffsetSource::Local && shared.queues.has(topic))?;
     Some((topic.to_owned(), shared.queues.remove_at_record(topic, numbering)))
@@ -88,7 +89,7 @@ impl Tombstones {
         self.lock().inherited_end = end;
     }
 
-    /// The log was truncated to `end`.
+    /// Forgets the tombstones at or after `end`, after the log was truncated there.
     pub(crate) fn truncate(&self, end: PhysicalOffset) {
         self.lock().truncate(end);
     }

@@ -1,4 +1,4 @@
-//! Dispatch of one record: builds its consume queue entry, its index keys and its `Arrival` (Java:
+//! Dispatch of one record: builds its consume queue entry, its index keys and its `Arrival` notification (Java:
 //! `CommitLogDispatcherBuildConsumeQueue`, `CommitLogDispatcherBuildIndex`). The running store and recovery use the
 //! same code.
 
@@ -31,19 +31,19 @@ const TAG_INDEX: &str = "T";
 /// Notification that a message has become readable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// Its topic.
+    /// The message's topic.
     pub topic: Arc<str>,
-    /// Its queue.
+    /// The message's queue id.
     pub queue: QueueId,
-    /// Its queue offset.
+    /// The message's queue offset.
     pub queue_offset: QueueOffset,
-    /// Java's hash of its tags.
+    /// Java's hash of the message's tags.
     pub tags_code: i64,
-    /// When it was appended.
+    /// The time at which the message was appended.
     pub store_time: Millis,
-    /// Bytes of its record.
+    /// Size of the message's record in bytes.
     pub size: i32,
-    /// Where its record starts in the commit log.
+    /// The commit log offset at which the record starts.
     pub physical: PhysicalOffset,
 }
 
@@ -76,8 +76,8 @@ pub(crate) struct Enqueued {
     pub(crate) lite: Option<Box<Enqueued>>,
 }
 
-/// Returns whether a record has a queue offset. Half and rolled back messages have none, but a record that repair
-/// marked as lost keeps its offset.
+/// Returns whether a record has a queue offset. Half and rolled back messages have none. A corrupt record that repair
+/// marked as lost is flagged as rolled back too, but keeps its offset.
 pub(crate) fn has_queue_offset(record: &RecordView<'_>) -> bool {
     let transaction = sys_flag::transaction(record.sys_flag);
     let hidden = transaction == sys_flag::TRANSACTION_ROLLBACK || transaction == sys_flag::TRANSACTION_PREPARED;

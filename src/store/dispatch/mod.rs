@@ -1,8 +1,9 @@
 //! Dispatch: builds consume queue entries and index keys from commit log records, which makes the messages readable
 //! (Java: `ReputMessageService`, `CommitLogDispatcher`).
 //!
-//! `reput` advances the dispatched offset towards the confirmed offset. `dispatcher` handles each record and reports
-//! its arrival, which wakes long polls.
+//! `reput` advances the dispatched offset towards the confirmed offset, which is the end of the data that is flushed or
+//! committed as the configuration requires. `dispatcher` handles each record and reports its arrival, which wakes long
+//! polls.
 //!
 //! Invariants:
 //!

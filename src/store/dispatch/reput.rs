@@ -1,4 +1,5 @@
-//! The reput loop: dispatches confirmed records, which makes them readable (Java: `ReputMessageService`).
+//! The reput loop: dispatches confirmed records, which makes them readable (Java: `ReputMessageService`). A record is
+//! confirmed once it is written, fsynced if `SYNC_FLUSH` is set, and committed if the log belongs to a DLedger group.
 //!
 //! ```text
 //!        dispatched                confirmed   written
@@ -7,7 +8,7 @@
 //! ```
 //!
 //! Newly appended records are dispatched from memory. If they did not fit into the buffer, a job reads them back from
-//! the log.
+//! the log (a "read-back").
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -80,7 +81,7 @@ impl OffsetOrigin {
     }
 }
 
-/// The effects of a dispatch pass.
+/// The results that one call of `Reput::advance` collects for its caller.
 pub(crate) struct ReputOutput<'a> {
     pub(crate) arrivals: &'a mut Vec<Arrival>,
     /// Change in the number of in-memory queue entries.
@@ -112,7 +113,7 @@ impl ReputOutput<'_> {
         bytes: &Bytes,
         offset_source: OffsetSource,
     ) {
-        // Skip lost records, whose corrupt remains could parse as a different change.
+        // Skip corrupt records that repair marked as lost, because their remains could parse as a different change.
         if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost(record) {
             self.metadata_changes.push((record.physical_offset, bytes.slice(..record.bytes.len())));
         }
@@ -208,7 +209,7 @@ impl Reput {
             let Some(bytes) = self.bytes_at_dispatched() else { break };
             let position = self.dispatched;
             match record::parse_at(&bytes, position, BodyCrc::Trust) {
-                // Memory may hold what is not confirmed yet.
+                // The buffered chunks may extend beyond the confirmed offset.
                 RecordParseResult::Record(record) if !fits(position, record.bytes.len(), confirmed) => break,
                 RecordParseResult::Record(record) => {
                     if !self.is_deleted(record.topic) {
@@ -233,7 +234,8 @@ impl Reput {
                     self.request_read_back(needed);
                     break;
                 }
-                // A master confirms as far as it has sent, which may be within a record.
+                // On a replica, the confirmed offset comes from the master and may lie inside a record. Wait until it
+                // advances.
                 RecordParseResult::Incomplete { needed } if fits(position, needed, shared.log.written()) => break,
                 RecordParseResult::Incomplete { .. } => {
                     let reason = "the record extends beyond the end of the log".to_owned();

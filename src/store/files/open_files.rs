@@ -14,7 +14,7 @@ pub(crate) enum FileId {
     Segment(i64),
     /// A consume queue file, by the queue's serial and the queue offset at which the file starts.
     Queue(u64, i64),
-    /// The index file with this name.
+    /// The index file with this name, which is its creation time as a number.
     Index(u64),
     /// The file of the timer log that starts at this byte.
     Timer(i64),
@@ -74,7 +74,8 @@ impl OpenFiles {
             return Ok(file);
         }
         let close_count = self.lock().close_count;
-        // Opened outside the lock; when two tasks open the same file, both handles are good and the later one stays.
+        // Open the file outside the lock. If two tasks open the same file, both handles work, and the cache keeps the
+        // later one.
         let file = self.disk.open(path, mode).map_err(Error::io("open", path))?;
         let mut table = self.lock();
         if table.close_count != close_count {

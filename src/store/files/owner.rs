@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! no marker (written by Java or an older release)  --> marked for the broker that opens it
-//! same cluster, broker name and member             --> opened, whatever the current role and id
+//! same cluster, broker name and DLedger member     --> opened, whatever the current role and id
 //! anything else                                    --> refused, with instructions
 //! ```
 //!
@@ -50,8 +50,8 @@ pub struct OwnerMarker {
     pub broker: String,
     /// `brokerClusterName`.
     pub cluster: String,
-    /// Identifies this replica of the broker's log. It stays the same for the lifetime of the directory, and a copy of
-    /// the directory gets a new one.
+    /// The copy id, which identifies this replica of the broker's log. It stays the same for the lifetime of the
+    /// directory, and a copy of the directory gets a new one.
     pub copy: String,
     /// Inode of the lock file when the marker was written. A different inode shows that the directory was copied.
     pub lock: u64,
@@ -232,8 +232,9 @@ mod tests {
         StoreOwner { cluster: cluster.to_owned(), broker: broker.to_owned(), member }
     }
 
-    /// Opens one directory with each owner and lock file inode in turn. Asserts which attempts are refused and which
-    /// copy ids result.
+    /// Opens one directory with each pair of owner and lock file inode in turn. `refused` lists the indexes of the
+    /// attempts that must be refused. `copies` lists the copy id after each accepted attempt. An id is the index of the
+    /// attempt that created it, without leading zeros, so `""` is the id from attempt 0.
     fn check(opener: &[(StoreOwner, u64)], refused: &[usize], copies: &[&str]) {
         let (mut marker, mut found) = (None, (Vec::new(), Vec::new()));
         for (number, (opener, lock)) in opener.iter().enumerate() {

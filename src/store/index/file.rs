@@ -1,8 +1,10 @@
-//! Binary format of an index file (Java: `IndexFile`, `IndexHeader`).
+//! Binary format of an index file (Java: `IndexFile`, `IndexHeader`). The file is a hash table with chaining, in three
+//! parts:
 //!
-//! ```text
-//! header 40 | slots: newest item of each hash | items: hash i32, position i64, seconds i32, older item i32
-//! ```
+//! - A header of 40 bytes.
+//! - The hash slots. Each holds the number of the newest item in that slot.
+//! - The items. Each holds a key hash (i32), a commit log position (i64), a store time in seconds (i32) and the number
+//!   of the previous item in the same slot (i32).
 
 pub(super) const HEADER_BYTES: u64 = Header::BYTES as u64;
 pub(super) const SLOT_BYTES: u64 = 4;

@@ -25,9 +25,9 @@ use file::{HEADER_BYTES, SLOT_BYTES};
 pub(super) use file::{Header, Item, slot_of};
 pub(super) use write::IndexWriteResult;
 
-/// Maximum number of keys buffered in memory, at 24 bytes each. A write starts at half this number. Large batches pay
-/// off: the keys of one topic often hash to neighbouring slots, but those of thousands of topics touch all 4,900 pages
-/// of slots whether a batch has 10,000 keys or 200,000.
+/// Maximum number of keys buffered in memory, at 24 bytes each. A write starts at half this number. Large batches are
+/// cheaper per key: the keys of thousands of topics touch all 4,900 pages of the slot table whether a batch has 10,000
+/// keys or 200,000. Only the keys of a single topic often hash to neighbouring slots.
 pub(super) const PENDING_KEYS_MAX: usize = 512 * 1024;
 
 /// One key of one message.

@@ -43,7 +43,7 @@ fn keys_are_found_after_writes_of_all_sizes() {
     }
 }
 
-/// A file that accepts a given number of writes and then fails with "storage full".
+/// A file that accepts as many writes as its second field says, and then fails with "storage full".
 struct FailingFile(Arc<dyn File>, AtomicUsize);
 
 impl File for FailingFile {

@@ -20,8 +20,9 @@ use crate::protocol::ids::PhysicalOffset;
 /// Size of a block, which holds about fifty messages of 1 KiB. The last block of a file may be shorter.
 pub(super) const BLOCK_BYTES: i64 = 64 << 10;
 
-/// Maximum blocks per store (16 MiB). In a measurement, consumers of eight queues reading at full speed drifted that
-/// far apart. With 4 MiB, most blocks were read again for each consumer (3.3 us per message instead of 2.1).
+/// Maximum blocks per store (16 MiB). In a measurement, the log positions of consumers that read eight queues at full
+/// speed drifted 16 MiB apart. With 4 MiB, most blocks were read again for each consumer (3.3 us per message instead of
+/// 2.1).
 const BLOCKS_MAX: usize = 256;
 
 /// Maximum total size of the blocks of all stores in the process.
@@ -41,7 +42,8 @@ pub(crate) struct BlockCache {
 
 #[derive(Default)]
 struct Table {
-    /// A direct-mapped table in which adjacent blocks use different slots. Empty while the cache is idle.
+    /// The slots, indexed by block number modulo `BLOCKS_MAX`, so adjacent blocks use different slots. Empty while the
+    /// cache is idle.
     slots: Vec<CacheSlot>,
     /// The last evicted block that no reader was using. Its buffer is reused for the next block.
     spare: Option<Block>,
@@ -169,7 +171,8 @@ mod tests {
         block
     }
 
-    /// Returns `H` for a hit, `W` for a block worth loading and `L` for a block left unloaded.
+    /// Looks up a block and returns the result as a letter: `H` for `Hit`, `W` for `Load` (worth loading) and `L` for
+    /// `Bypass` (left unloaded).
     fn lookup(cache: &BlockCache, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> char {
         match cache.lookup(start, truncations, upcoming_records) {
             BlockLookup::Hit(block) => {

@@ -13,7 +13,7 @@ use crate::store::error::ReadError;
 /// the file read.
 const DIRECT_READ_BYTES: usize = 8 << 10;
 
-/// Collects records into one buffer from the tail cache, the block cache or the files.
+/// Collects records into one buffer from the tail cache (the log's latest write), the block cache or the files.
 pub(crate) struct RecordGatherer<'a> {
     log: &'a CommitLog,
     blocks: &'a BlockCache,
@@ -43,8 +43,9 @@ impl<'a> RecordGatherer<'a> {
         }
     }
 
-    /// Appends the `len` bytes at `start`, which is the position of the first of `units`. The other entries hint at
-    /// what is read next. Returns `false` and adds nothing if the bytes are not, or no longer, all in the log.
+    /// Appends the `len` bytes at `start`. `units` holds the consume queue entry for `start`, followed by the entries
+    /// that will be read next; those decide whether a block is worth caching. Returns `false` and adds nothing if the
+    /// bytes are not, or no longer, all in the log.
     pub(crate) fn add(&mut self, start: PhysicalOffset, len: usize, units: &[Unit]) -> Result<bool, ReadError> {
         if !self.log.contains(start, len) {
             return Ok(false);
@@ -141,7 +142,8 @@ mod tests {
         locations.iter().map(|(at, size)| Unit { physical: PhysicalOffset(*at), size: *size, tags_code: 0 }).collect()
     }
 
-    /// Gathers the records one by one, checks their bytes and returns which of them were found.
+    /// Gathers the records one by one, checks their bytes and returns which of them were found. Each location is a
+    /// position and a size.
     fn gather(log: &CommitLog, blocks: &BlockCache, locations: &[(i64, i32)]) -> Vec<bool> {
         let units = units(locations);
         let mut gather = RecordGatherer::new(log, blocks, ReadMode::Blocking, 0);

@@ -68,11 +68,12 @@ pub struct ReadResult {
     pub min: QueueOffset,
     /// The queue's max offset.
     pub max: QueueOffset,
-    /// Records as stored, slices of one buffer.
+    /// The records as stored in the log. All are slices of one buffer.
     pub messages: Vec<Bytes>,
     /// Total size of the records.
     pub bytes: usize,
-    /// The messages lie so far behind the end of the log that a slave should serve them (`suggestPullingFromSlave`).
+    /// Whether the messages are so far behind the end of the log that they are probably not in memory, and a slave
+    /// should serve them (`suggestPullingFromSlave`).
     pub is_cold: bool,
 }
 
@@ -260,7 +261,8 @@ impl Limits {
         self.bytes.min(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    /// Java: `isTheBatchFull`; the first message always fits.
+    /// Returns whether a record of `size` bytes would exceed the limits (Java: `isTheBatchFull`). The first message
+    /// always fits.
     fn is_full(&self, selection: &Selection, size: usize, is_hot: bool) -> bool {
         let units = selection.units.len();
         units > 0 && (units + 1 > self.messages(is_hot) || selection.bytes + size > self.bytes(is_hot))

@@ -105,8 +105,8 @@ impl View {
         self.shared.queues.get(topic, queue).map(|queue| queue.range()).unwrap_or_default()
     }
 
-    /// Returns the offset that the queue's next message gets while this store leads. Accounts for undispatched messages
-    /// too.
+    /// Returns the offset that the queue's next message gets while this store is the master. Accounts for undispatched
+    /// messages too.
     #[must_use]
     pub fn next_queue_offset(&self, topic: &str, queue: QueueId) -> QueueOffset {
         self.shared.queues.get(topic, queue).map(|queue| queue.next_offset()).unwrap_or_default()
@@ -169,8 +169,8 @@ impl View {
         !self.shared.is_full.load(Ordering::Relaxed)
     }
 
-    /// Returns the offset below which retention wants to delete the log, while it waits for records that are still
-    /// needed to be appended again.
+    /// Returns the offset below which retention wants to delete the log. It is set only while the deletion waits for
+    /// pending records in that range, such as undelivered delayed messages, to be appended again.
     #[must_use]
     pub fn expiring_before(&self) -> Option<PhysicalOffset> {
         self.shared.expiring_before()
@@ -258,7 +258,7 @@ impl View {
 
     /// Returns the store time of the record that a queue entry points to.
     pub(super) fn unit_store_time(&self, unit: &Unit, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
-        // Both hosts may be IPv6: the store time ends at byte 76 at the latest.
+        // The store time ends at byte 76 of the record at the latest, which is the case with an IPv6 born host.
         let len = usize::try_from(unit.size).unwrap_or(0).min(76);
         let Some(bytes) = self.shared.log.read(unit.physical, len, read_mode)? else { return Ok(None) };
         Ok(store_time_of(&bytes))
@@ -375,7 +375,7 @@ impl View {
 
 /// Extracts STORETIMESTAMP from the first 76 bytes of a record.
 pub(crate) fn store_time_of(bytes: &[u8]) -> Option<Millis> {
-    // SYSFLAG says whether the born host before it has 8 or 20 bytes.
+    // The IPv6 bit of SYSFLAG says whether the born host, which precedes the store time, has 8 or 20 bytes.
     let v6 = bytes.get(39)? & 0x10 != 0;
     let at = if v6 { 68 } else { 56 };
     let time = i64::from_be_bytes(*bytes.get(at..)?.first_chunk()?);

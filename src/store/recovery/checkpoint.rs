@@ -1,10 +1,14 @@
 //! The `checkpoint` file (Java: `StoreCheckpoint`), which tells recovery where to start replaying the commit log.
 //!
 //! ```text
-//!    0 store time of the newest flushed message        24 flushed offset of the master (slaves)
-//!    8 store time of the newest flushed queue entry    32 confirmed offset (controller mode)
-//!   16 store time of the newest flushed index key      40 log position up to which the queues are flushed (5.5)
-//! 4064 mqcontainer extension: "MQC1", CRC, copy of the field at 40, messages in all queues or -1
+//! byte  field
+//!    0  store time of the newest flushed message
+//!    8  store time of the newest flushed queue entry
+//!   16  store time of the newest flushed index key
+//!   24  flushed offset of the master (on slaves)
+//!   32  confirm offset in Controller mode, or commit offset in a DLedger group
+//!   40  log position up to which the queues are flushed (since RocketMQ 5.5)
+//! 4064  mqcontainer extension: "MQC1", CRC, copy of the field at 40, number of messages in all queues or -1
 //! ```
 //!
 //! No value in the file is ever ahead of what is durable. A Java broker updates the field at byte 40 but leaves the
@@ -92,8 +96,9 @@ impl Checkpoint {
         }
     }
 
-    /// Returns a checkpoint that vouches for queues and log only below `position`. The queue timestamp is reset to 0,
-    /// which selects the oldest file, because a timestamp cannot distinguish two records of the same millisecond.
+    /// Returns a checkpoint that declares queues and log durable only below `position`. The queue timestamp is reset to
+    /// 0, because a timestamp cannot distinguish two records of the same millisecond. A recovery that goes by the
+    /// timestamp then starts at the oldest log file.
     pub(crate) fn lowered_to(self, position: PhysicalOffset) -> Checkpoint {
         Checkpoint {
             queues_position: self.queues_position.min(position),

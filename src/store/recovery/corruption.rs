@@ -5,6 +5,8 @@
 //! after    | record | repaired | record |   the original if only its framing was corrupt, else one that readers skip
 //! ```
 //!
+//! The framing is a record's size, magic, position and length fields. A blank is the marker that ends a log file.
+//!
 //! The replacement has the length of the corrupt bytes and is a valid record, so that consumers, slaves of any release
 //! and Java brokers can read past it. A lost message is rewritten as a rolled-back transaction message, which is never
 //! delivered. Its half message position is set to its own position, which no real transaction does. This marker lets

@@ -224,15 +224,16 @@ impl Recovery<'_> {
         plan.expected_messages.is_none_or(|expected| expected == self.shared.queues.message_count())
     }
 
-    /// Reads and dispatches from a position to the end of the log.
+    /// Reads and dispatches the log from `start` to its end. With `fill_gaps`, a valid forward jump in a queue's
+    /// offsets is accepted; without it, the scan stops there.
     fn read_log(&mut self, start: PhysicalOffset, fill_gaps: bool) -> Result<ScanEnd, Error> {
         let files_end = PhysicalOffset(self.disk_state.files_end);
         let crc = if self.shared.options.store.check_crc_on_recover { BodyCrc::Check } else { BodyCrc::Trust };
         let (mut position, mut newest_time, mut records) = (start, None, 0);
         let (mut window, mut next_offsets) = (bytes::Bytes::new(), ExpectedOffsets::new());
         self.progress.begin_scan(files_end - start);
-        // Records that the DLedger group has not committed are not dispatched. Entries that the queues have lost are
-        // still restored.
+        // Records that the DLedger group has not committed are not dispatched. Committed records are, which restores
+        // any entries that the queues have lost.
         let dispatch_until = self.committed.map_or(files_end, |committed| committed.max(start));
         self.dispatched = start;
         while position < files_end {
@@ -473,9 +474,11 @@ impl Recovery<'_> {
         }
     }
 
-    /// Lowers the checkpoint so that queues and log are trusted only below `position`. The committed position of a
-    /// DLedger group is kept. It is the only evidence of missing entries until the member has persisted its suspected
-    /// log loss, and this start may fail before then.
+    /// Lowers the checkpoint so that queues and log are trusted only below `position`.
+    ///
+    /// The commit offset of a DLedger group is not lowered. If it lies beyond the log's end, it shows that this member
+    /// has lost committed records. It is the only such evidence until the member has recorded the loss in its Raft
+    /// state, and this startup may fail before then.
     fn lower_checkpoint(&mut self, position: PhysicalOffset) -> Result<(), Error> {
         let old = self.checkpoint;
         self.checkpoint = old.lowered_to(position);

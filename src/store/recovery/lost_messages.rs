@@ -1,7 +1,8 @@
 //! List of acknowledged messages that this replica has lost to corruption (`<storePathRootDir>/lostMessages`).
 //!
 //! Each line holds one log position. It is written before the repair, which removes the evidence of the loss. Other
-//! replicas may still have the messages, so a DLedger member with such a file leads only while no other member can.
+//! replicas may still have the messages, so a DLedger member with such a file acts as leader only while no other member
+//! can.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -59,7 +59,7 @@ pub enum Phase {
     Loading,
     /// Reading the log.
     Scanning,
-    /// Erasing what follows the log's end, writing queues, syncing.
+    /// Erasing the data after the log's end, and writing and fsyncing the queues.
     Finishing,
     /// The store is open.
     Done,
@@ -115,7 +115,8 @@ impl Store {
     /// The directory is locked or belongs to another broker, a file has a wrong length or is missing, or a file system
     /// call failed.
     pub fn open(options: Options, disk: Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
-        // Retrying is safe, because a failed start can always be repeated.
+        // If the disk is full, give up the space held by the reserve file and retry. This is safe, because a failed
+        // start can always be repeated.
         reserve::retry_with_reserve(disk.as_ref(), &options.store.reserve(), || {
             Store::try_open(&options, &disk, now, progress)
         })

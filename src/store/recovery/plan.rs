@@ -41,9 +41,9 @@ impl DiskState {
 pub(super) enum AtCheckpoint {
     /// The position is 0, or not in the log.
     Outside,
-    /// A record that states this position as its own, or an end-of-file blank.
+    /// A record whose stored physical offset equals this position, or an end-of-file blank.
     Record,
-    /// Anything else: zeros behind the log's end, or the middle of a record.
+    /// Anything else: zeros after the log's end, or the middle of a record.
     Unknown,
 }
 
@@ -110,7 +110,9 @@ mod tests {
     use super::*;
     use crate::store::recovery::checkpoint::CheckpointExtension;
 
-    /// Three files of 100 bytes, the oldest of which starts at 100.
+    /// Describes a crashed store with three log files of 100 bytes, the oldest of which starts at 100. `position` is
+    /// the checkpoint's position. `messages` is the message count in its extension, or `None` for a Java checkpoint
+    /// without one.
     fn disk_state(position: i64, messages: Option<i64>, at_checkpoint: AtCheckpoint) -> DiskState {
         let queues_position = PhysicalOffset(position);
         let extension = messages.map(|messages| CheckpointExtension { message_count: Some(messages) });

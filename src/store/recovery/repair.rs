@@ -1,4 +1,5 @@
-//! Handling of invalid data during recovery, which is either the end of the log or corruption to repair.
+//! Handling of invalid data during recovery, which is either the end of the log or corruption to repair. The durable
+//! offset is the position up to which the log is known to be fsynced.
 //!
 //! ```text
 //! position                  valid data follows     nothing valid follows
@@ -46,7 +47,8 @@ pub(super) enum OffsetCheck {
 }
 
 /// The next expected offset of each queue, tracked over records that are scanned but not dispatched. The flag says
-/// whether the offset is confirmed, since a single offset may itself be corrupt.
+/// whether the expectation is reliable. It is `false` if the expectation rests on a single record, whose offset may
+/// itself be corrupt.
 pub(super) type ExpectedOffsets = BTreeMap<(String, QueueId), (i64, bool)>;
 
 impl Recovery<'_> {
@@ -66,7 +68,8 @@ impl Recovery<'_> {
             (range.max.0, range.min < range.max)
         });
         let (expected, is_confirmed) = *next;
-        // Offset 0 is usually legitimate, because a recreated topic starts there.
+        // Offset 0 is usually legitimate, because a recreated topic starts there. It is suspect only if one flipped bit
+        // turns the expected offset into 0 and the next record continues the old sequence.
         let is_suspect = is_confirmed
             && found.0 != expected
             && (found.0 != 0 || expected.count_ones() == 1 && self.next_queue_offset(record)? == Some(expected + 1));
@@ -90,8 +93,9 @@ impl Recovery<'_> {
             && !self.has_filler(gap, position)?)
     }
 
-    /// Returns whether a filler record lies between the queue's last message and `position`. A member that replicated
-    /// the filler from another member has no `lostMessages` entry for it.
+    /// Returns whether a filler record, which replaces unreadable messages of unknown queues, lies between the queue's
+    /// last message and `position`. A member that replicated the filler from another member has no `lostMessages` entry
+    /// for it.
     fn has_filler(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let queues = &self.shared.queues;
         let last = queues.get(&gap.topic, gap.queue).map(|queue| queues.last_position(&queue)).transpose()?.flatten();

@@ -27,14 +27,15 @@ use crate::store::recovery::corruption::CorruptRegion;
 use crate::store::role::{Promotion, Role};
 use crate::store::store::Store;
 
-/// Whole records, or the blank that ends a file, to be written at once.
+/// Whole records, or the blank marker that ends a file, to be written at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReplicatedChunk {
     pub(crate) start: PhysicalOffset,
     pub(crate) bytes: Bytes,
     /// Whether the log continues in the next file after this chunk.
     pub(crate) ends_file: bool,
-    /// Whether one of the chunk's records has a sector of only zeros.
+    /// Whether one of the chunk's records has a disk sector of only zeros, which recovery could mistake for a torn
+    /// write.
     pub(crate) has_zero_sector: bool,
 }
 
@@ -291,8 +292,8 @@ impl Store {
                 Some(AppendError::Busy)
             }
             Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
-                // Accept the leader's data above the warning level, because it contains the copies and deliveries that
-                // retention is waiting for.
+                // Accept the leader's data even above `diskSpaceWarningLevelRatio`. It contains the re-appended and
+                // delivered messages that retention must wait for before it can delete files.
                 let is_admitted = self.written() < self.admission.byte_limits.pending_until;
                 self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
             }),

@@ -1,13 +1,16 @@
 //! Quarantine for log data that a replica has to discard. The data is kept next to the store, whereas a Java slave
 //! drops it.
 //!
+//! On disk, the quarantine directory is named `set-aside`, and the marker file with which an operator requests a resync
+//! is named `give-way`.
+//!
 //! ```text
 //! <storePathRootDir>/set-aside/20261221041815123-from-1234/commitlog/00000000000000000000
 //! ```
 //!
-//! Each quarantine directory is a valid store: a broker with it as `storePathRootDir` rebuilds the queues and serves
-//! the messages. Its log starts with the file that held the first discarded byte, so it also contains some earlier
-//! messages.
+//! Each subdirectory of `set-aside` is a valid store: a broker with it as `storePathRootDir` rebuilds the queues and
+//! serves the messages. Its log starts with the file that held the first discarded byte, so it also contains some
+//! earlier messages.
 //!
 //! If a whole log is discarded and lives on a separate disk, it stays on that disk, in `set-aside` under the commit log
 //! directory.
@@ -112,9 +115,9 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
     [&target, quarantine_dir].into_iter().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
 }
 
-/// Performs the resync that an operator requests with the `give-way` file: moves the store's contents to a quarantine
-/// directory, so that the store starts empty. Returns that directory, or `None` if no resync was requested. If a crash
-/// interrupts the move, the next start resumes it.
+/// Moves the store's contents to a quarantine directory if an operator has created the resync marker (`give-way`). The
+/// store then starts empty and can resync from another broker. Returns that directory, or `None` if there is no marker.
+/// If a crash interrupts the move, the next start resumes it.
 pub(crate) fn quarantine_and_resync(
     options: &StoreOptions,
     disk: &dyn Disk,

@@ -139,8 +139,8 @@ impl Store {
     }
 
     /// Returns the store times of the first record at or after `from` and of the newest record, or `None` if there is
-    /// no such record. An unreadable record counts as old, since it is unknown what a truncation would discard. Blocks
-    /// on disk I/O.
+    /// no such record. An unreadable first record gets time 0, so that the caller assumes that a truncation would
+    /// discard old data. Blocks on disk I/O.
     #[must_use]
     pub fn store_time_range_from(&self, from: PhysicalOffset) -> Option<(Millis, Millis)> {
         let (log, end) = (&self.shared.log, self.written());

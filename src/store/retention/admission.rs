@@ -1,4 +1,6 @@
-//! Admission control: checks appends against the limits from the last disk usage check (`disk_limits.rs`).
+//! Admission control: checks appends against the limits from the last disk usage check (`disk_limits.rs`). The warning
+//! level is `diskSpaceWarningLevelRatio`. Pending work is work that the broker has already accepted, such as the
+//! delivery of a delayed message.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

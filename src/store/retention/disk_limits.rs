@@ -1,5 +1,11 @@
 //! Write limits, by priority, that apply until the next disk usage check. This module does no I/O.
 //!
+//! Pending work is work that the broker has accepted but not finished, such as a delayed message or an open
+//! transaction. Before retention deletes a log file, it copies such messages forward, which means appending them again.
+//! The headroom is the disk space kept free for those copies. The warning level is `diskSpaceWarningLevelRatio`.
+//!
+//! Each arrow shows up to which disk usage a priority may write:
+//!
 //! ```text
 //! used:  ... | diskSpaceCleanForciblyRatio | diskSpaceWarningLevelRatio | headroom | 100 %
 //! Priority::Send      ------------------------------------------------->
@@ -17,21 +23,23 @@ use crate::protocol::ids::PhysicalOffset;
 /// write to the same disk.
 const CHECKS_PER_DISK: u64 = 200;
 
-/// Minimum size of the headroom, in log files. One file is not enough, because copying its pending messages forward
-/// also writes records that retire the originals.
+/// Minimum size of the headroom, in log files. One file is not enough, because copying a file's pending messages
+/// forward also writes records that mark the originals as done.
 const HEADROOM_FILES: u64 = 2;
 
 /// Space that `PendingWork::MustProceed` leaves free for copying the next file forward, in percent of one log file. It
-/// is less than the headroom, because a disk that has only the headroom left could otherwise never drain.
+/// is less than the headroom. Otherwise, a disk that has only the headroom left could never finish pending work and
+/// free space.
 const LAST_ROOM_PERCENT: u64 = 150;
 
-/// A follower keeps only the headroom divided by this number free, since it must also store its leader's copies.
+/// A follower keeps only a quarter of the leader's headroom free, since it must also store the messages that its leader
+/// copies forward.
 const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
 
 /// A new queue needs a directory for its topic, one for itself, and a file.
 const INODES_PER_QUEUE: u64 = 3;
 
-/// New queues are written to disk as soon as they need the inode total divided by this number, so that other brokers on
+/// New queues get their files as soon as they need a hundredth of the disk's inodes in total, so that other brokers on
 /// the disk see those inodes as used.
 const INODE_BATCHES: u64 = 100;
 
@@ -40,9 +48,9 @@ const INODE_BATCHES: u64 = 100;
 pub enum Priority {
     /// New messages, and any other write that can be rejected.
     Send,
-    /// Finishes accepted work, such as a commit or the delivery of a delayed message.
+    /// A write that finishes accepted work, such as a transaction commit or the delivery of a delayed message.
     Pending,
-    /// Lets retention delete a file, or lets consumers make progress.
+    /// A write that lets retention delete a file, or lets consumers make progress.
     Essential,
 }
 
@@ -169,7 +177,8 @@ fn part_above_percent(total: u64, percent: u8) -> u64 {
 mod tests {
     use super::*;
 
-    /// A disk of 100,000 bytes whose log ends at 1,000.
+    /// Describes a disk of 100,000 bytes with a warning level of 90 %, whose log ends at 1,000. The arguments are the
+    /// free bytes, the size of a log file and whether the store is the leader.
     fn disk(available: u64, file_bytes: u64, is_leader: bool) -> LogDisk {
         let space = DiskSpace { total: 100_000, available };
         LogDisk { space, written: PhysicalOffset(1_000), file_bytes, warning_percent: 90, is_leader }

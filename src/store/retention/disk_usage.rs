@@ -1,5 +1,6 @@
-//! The disk usage check: a job that measures the disks and the ages of log files, and finds the oldest records that are
-//! still pending.
+//! The disk usage check: a job that measures the disks and the ages of log files. It also finds the oldest records that
+//! are still pending, namely unresolved half messages and undelivered delayed messages, which retention must not
+//! delete.
 
 use std::path::{Path, PathBuf};
 
@@ -38,8 +39,8 @@ pub(crate) struct DiskReport {
     pub(crate) disks: Disks,
     /// Inode usage of the disk that holds the consume queues.
     pub(super) inodes: Option<Inodes>,
-    /// No unresolved half message lies before this position. `delayed` is the same bound for undelivered delay level
-    /// messages.
+    /// No unresolved half message lies before this position. The field `delayed` is the same bound for undelivered
+    /// delay level messages.
     pub(super) half_message: Option<PhysicalOffset>,
     pub(crate) delayed: Option<PhysicalOffset>,
 }

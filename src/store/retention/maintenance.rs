@@ -7,7 +7,9 @@
 //! disk usage check --10 s--> retention policy --> delete
 //! ```
 //!
-//! A queue's buffered entries are called its tail.
+//! A queue's buffered entries (units) are called its tail. Pending work is work that the broker has accepted but not
+//! finished, such as a timer message or an open transaction. It pins its log file until the broker has copied it
+//! forward, which means appending it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,7 +72,7 @@ pub(crate) struct Maintenance {
     pub(super) last_disk_check: Option<Moment>,
     pub(crate) clock_jumps: policy::ClockJumps,
     pins: RetentionPins,
-    /// The oldest record that the broker or the timer wheel needs, apart from those in `backlog`.
+    /// Position of the oldest record that the broker or the timer wheel needs, apart from those in `backlog`.
     pinned_from: Option<PhysicalOffset>,
     backlog: Backlog,
     /// Number of created queues whose files exist. `queues_being_checkpointed` is its value once the running checkpoint
@@ -100,8 +102,8 @@ pub(crate) struct Maintenance {
     /// Shortened queues handed to a job for trimming. They stay here until the job has succeeded.
     being_trimmed: Vec<Arc<Queue>>,
     pub(crate) topics_to_delete: Vec<String>,
-    /// Set when queue end offsets received from another broker need saving. The value is the position that broker's log
-    /// had reached.
+    /// Set when the queues' max offsets that another broker reported need saving. The value is the position that that
+    /// broker's log had reached.
     pub(crate) ends_to_save: Option<PhysicalOffset>,
     segments_to_delete: Vec<i64>,
     /// Start position of the log file that a job is creating ahead of time.
@@ -155,8 +157,8 @@ impl Maintenance {
             manual_checks_left: 0,
             is_queue_cleanup_requested: false,
             checkpoint,
-            // Checkpoint soon, so that the next recovery does not replay the same data. `rebuilt` covers deleted
-            // queues, which were replayed even though the checkpoint marks them as durable.
+            // Checkpoint soon, so that the next recovery does not replay the same data. `rebuilt` covers the case that
+            // the queue files were deleted: recovery then replayed data that the checkpoint marks as durable.
             is_checkpoint_requested: checkpoint.queues_position < end || rebuilt,
             check_disk_after_checkpoint: false,
             is_out_of_space: false,
@@ -465,11 +467,13 @@ impl Store {
         let disk = self.log_disk(report.disks.log, report.input.written);
         let blocked_until = self.exclude_pinned(report, &disk, &mut decision);
         let is_copying = self.is_worth_copying(blocked_until, &disk, report.input.at);
-        // The headroom may not hold the copies of another file until the files already copied forward are deleted.
+        // On an almost full disk, the copies of another file may not fit until the files already copied forward are
+        // deleted.
         let has_space = !disk.is_exhausted() || decision.delete.is_empty();
         let expiring = blocked_until.filter(|_| is_copying && has_space);
         self.shared.expiring_before.store(expiring.unwrap_or_default().0, Ordering::Relaxed);
-        // Finished work makes its old records deletable, which forced cleaning turns into free space.
+        // Delivering pending messages makes their old records deletable. That frees space only if forced cleaning then
+        // deletes their files.
         let frees_space = disk.is_leader && retention.clean_forcibly && !decision.are_queues_full();
         self.set_byte_limits(disk.limits(match blocked_until {
             Some(_) if disk.is_leader && !is_copying => PendingWork::MustProceed,
@@ -495,8 +499,8 @@ impl Store {
         disk: &LogDisk,
         decision: &mut policy::RetentionDecision,
     ) -> Option<PhysicalOffset> {
-        // Delay levels have to be shorter than retention (docs/operations/retention.md), so only forced cleaning waits
-        // for them.
+        // Delay levels must be shorter than the retention time (docs/operations/retention.md). Delayed messages
+        // therefore need protection only from forced cleaning, which deletes unexpired files.
         let delayed = report.delayed.filter(|_| decision.is_forced);
         let from = [self.maintenance.pinned_from, report.half_message, delayed].into_iter().flatten().min();
         if from.is_some() && disk.is_too_small() && !std::mem::replace(&mut self.maintenance.has_warned_of_size, true) {

@@ -8,9 +8,9 @@
 //! Invariants:
 //!
 //! - One maintenance job runs at a time.
-//! - A commit log file is deleted only when the queues, the index and the tables derived from it are durable.
-//! - Pending work, such as a timer message, is copied forward before its file is deleted. It is dropped only as a last
-//!   resort on a full disk (see `pins`).
+//! - A commit log file is deleted only when the queues, the index and the DLedger metadata derived from it are durable.
+//! - Pending work, such as an undelivered timer message, is copied forward (appended again) before its file is deleted.
+//!   It is dropped only as a last resort on a full disk (see `pins`).
 //! - Sends are rejected early enough to leave space for those copies.
 
 pub(super) mod admission;

@@ -1,5 +1,8 @@
 //! Retention pins, which keep retention from deleting files that hold pending work. This module does no I/O.
 //!
+//! Pending work is a message that the broker has accepted but not finished with, such as a timer message or a half
+//! message. The broker releases a pinned file by copying these messages forward, which means appending them again.
+//!
 //! ```text
 //! check finds a pinned file --> View::expiring_before --> the broker appends copies --> next check deletes the file
 //! ```
@@ -95,7 +98,7 @@ impl RetentionPins {
     ) -> Option<PhysicalOffset> {
         let from = self.oldest_pinned?;
         let unpinned_count = to_delete.iter().position(|base| from.0 < base + file_bytes)?;
-        // A follower that has lost the record anyway gains nothing by filling its disk again.
+        // If this follower has already deleted the pinned record, waiting for its copy would only fill the disk again.
         if pressure == DiskPressure::FollowerExhausted
             || pressure == DiskPressure::FollowerLow && from < self.abandoned_until
         {
@@ -134,8 +137,8 @@ impl RetentionPins {
 mod tests {
     use super::*;
 
-    /// Simulates a check that wants to delete three files. Returns how many it may delete, and the end of the pinned
-    /// file.
+    /// Simulates a disk usage check at time `now` that wants to delete three files of 100 bytes, while the record at
+    /// `from` is pinned. Returns how many it may delete, and the end of the pinned file.
     fn check_disk(pins: &mut RetentionPins, from: i64, pressure: DiskPressure, now: i64) -> (usize, Option<i64>) {
         let mut to_delete = vec![0, 100, 200];
         pins.set_oldest_pinned(Some(PhysicalOffset(from)));

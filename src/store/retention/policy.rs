@@ -44,8 +44,8 @@ pub(crate) struct ClockJumps {
 }
 
 impl ClockJumps {
-    /// Samples both clocks to detect a jump. Jumps older than `reserved_millis` are forgotten, since they affect no
-    /// unexpired file.
+    /// Samples both clocks to detect a jump. Jumps older than `reserved_millis` (`fileReservedTime`) are forgotten,
+    /// since they affect no unexpired file.
     pub(crate) fn observe(&mut self, now: Now, reserved_millis: i64) {
         let expected = self
             .last_observed
@@ -210,7 +210,9 @@ mod tests {
         }
     }
 
-    /// Six files of 100 bytes, the oldest three older than 72 hours; the newest is being written.
+    /// Returns six files of 100 bytes, of which the oldest three are older than 72 hours and the newest is being
+    /// written. The `check` helpers below run the policy on them: `at_hour` says whether it is the `deleteWhen` hour,
+    /// `expected` lists the start positions of the deleted files, and `disk_full` says whether writes are rejected.
     fn segments(now: i64) -> Vec<SegmentAge> {
         let ages = [100, 90, 80, 70, 60, 0];
         let segment = |(index, age): (usize, &i64)| SegmentAge {
@@ -235,7 +237,7 @@ mod tests {
         assert_eq!(found, (expected, disk_full), "hour {at_hour}, {used_percent} %");
     }
 
-    /// One disk of 10,000 bytes.
+    /// Returns a single disk of 10,000 bytes, of which `bytes` are used.
     fn used(bytes: u64) -> Disks {
         Disks { log: DiskSpace { total: 10_000, available: 10_000 - bytes }, queues: None }
     }

@@ -8,7 +8,8 @@ use std::path::Path;
 use crate::env::{Disk, DiskSpace, OpenMode};
 use crate::store::error::Error;
 
-/// Room for the small files that a start writes: `abort`, the epochs, and the Raft state of a DLedger member.
+/// Enough space for the small files that a start writes: `abort`, the epoch file, and the Raft state of a DLedger
+/// member.
 const RESERVE_BYTES: usize = 64 << 10;
 /// The reserve is created when this many times its size is available.
 const FREE_SPACE_FACTOR: u64 = 64;

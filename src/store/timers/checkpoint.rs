@@ -1,7 +1,12 @@
-//! The timer checkpoint: the file `config/timercheck`, and the form that brokers exchange (request code 60).
+//! The timer checkpoint: the file `config/timercheck`, and the form that brokers exchange (`GET_TIMER_CHECK_POINT`,
+//! request code 60).
 //!
 //! Both begin with Java's seven fields, and Java reads no further. In the file a checksum also covers those fields, so
 //! that a start detects whether a Java broker has used the store since.
+//!
+//! Progress is the set of timers that are done. It is external if the commit log has no record of it. A slave that is
+//! acting master escapes due timers, which means that it sends them to other masters. A unit is one timer's entry in
+//! the timer log.
 
 use std::path::PathBuf;
 
@@ -35,8 +40,8 @@ pub struct ExternalProgress {
     pub(super) last_read: Millis,
 }
 
-/// Delivery progress of an mqcontainer slave that was acting master. Such a slave skips some timers, so the master
-/// scans all of them again.
+/// Delivery progress of an mqcontainer slave that was acting master. Such a slave skips some timers, such as those of
+/// POP. The master therefore rescans all timers in this progress and delivers the skipped ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct EscapedProgress {
     progress: TimerProgress,

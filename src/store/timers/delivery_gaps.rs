@@ -1,5 +1,9 @@
-//! Exceptions to the wheel's delivery progress. They are tracked for Java brokers, which know only a single time up to
-//! which everything is delivered. This module does no I/O.
+//! Exceptions to the timer wheel's delivery progress: time ranges in which not every timer was simply delivered once.
+//! They are tracked for Java brokers, which know only a single time up to which everything is delivered. This module
+//! does no I/O.
+//!
+//! A slot groups the timers that are due in the same interval. A gap is a range of slots that counts as delivered here
+//! although the master may still have undelivered timers in it.
 
 use std::ops::Range;
 
@@ -13,12 +17,12 @@ use crate::protocol::ids::Millis;
 pub(super) struct ProgressExceptions {
     /// Slots in which the master may have timers that this replica lacks.
     pub(super) not_replicated: Range<Millis>,
-    /// Slots in which this slave has left POP timers to its master.
+    /// Slots in which this slave, as acting master, skipped POP timers because only its master can deliver them.
     pub(super) left_to_master: Range<Millis>,
-    /// Slots with timers that Java has rolled (appended again), so that one timer has several units.
+    /// Slots with timers that Java has rolled (appended again), so that one timer has several entries in the timer log.
     pub(super) rolled: Range<Millis>,
-    /// The progress that this broker had made as a slave when it became leader and went back for the timers it had
-    /// skipped.
+    /// The timers that this broker had sent to other masters while it was a slave. It is set when the broker becomes
+    /// leader and rescans them for the timers it had skipped, so that the others are not delivered twice.
     pub(super) escaped: TimerProgress,
 }
 

@@ -1,5 +1,9 @@
 //! Selection of the next timers to deliver.
 //!
+//! A slot groups the timers that are due in the same interval, and a tick is one half of that interval. Each timer has
+//! a unit (an entry) in the timer log, and the units of a slot form a linked chain. A recall is a record that cancels a
+//! timer. Progress is the set of timers that are done, and a progress record stores it in the commit log.
+//!
 //! Timers are delivered in tick order, and within a tick in send order. The exception is a burst (a very large slot):
 //! later ticks overtake it, and it gets the batch capacity that they leave. A timer is done only once the commit log
 //! records that, so a [`DueBatch`] that is not appended is simply built again.
@@ -20,10 +24,11 @@ use crate::store::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::recovery::corruption;
 
-/// Maximum number of timers, and of bytes, that the broker appends in one turn in addition to sends.
+/// Maximum number of timers, and of bytes, in a batch that the broker appends. The broker appends it at once, together
+/// with producers' sends.
 const APPENDS_MAX: usize = 512;
 const BYTES_MAX: usize = 512 << 10;
-/// Maximum number of timers being escaped to other masters at a time.
+/// Maximum number of timers that a slave escapes (sends to other masters) at a time.
 const ESCAPES_MAX: usize = 32;
 /// A slot with more units is a burst.
 const BURST_UNITS: i32 = 4_096;
@@ -168,7 +173,8 @@ impl Wheel {
             bytes_left: if available_bytes == 0 { BYTES_MAX } else { (available_bytes / 2).clamp(1, BYTES_MAX) },
             units_left: STEP_UNITS,
         };
-        // Without space for deliveries, the broker accepts only a batch of copies.
+        // If the disk has no space for deliveries, the broker accepts only a batch that appends timers again so that
+        // retention can delete their file.
         if let Some(before) = self.view.expiring_before().filter(|_| available_bytes == 0) {
             self.take_expiring(before, &mut builder)?;
             if builder.has_progressed {
@@ -340,7 +346,7 @@ impl Wheel {
     }
 
     /// Returns the record of a timer, unless another broker is responsible for delivering it. POP timers refer to this
-    /// broker's queues and are never escaped.
+    /// broker's queues and are never sent to other masters.
     fn deliverable_record(&mut self, unit: &TimerUnit, delivery: Delivery) -> Result<Option<Bytes>, Error> {
         let is_local_only = |record: &[u8]| {
             let topic =

@@ -1,4 +1,5 @@
-//! Metrics and delivery state that the timer wheel publishes.
+//! Metrics and delivery state that the timer wheel publishes. A unit is one timer's entry in the timer log, a slot
+//! groups the timers that are due in the same interval, and a recall is a record that cancels a timer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -53,7 +54,7 @@ pub struct WheelMetrics {
     pub enqueue_lag_millis: i64,
     /// Time by which the oldest undelivered timer is overdue.
     pub dequeue_lag_millis: i64,
-    /// Slots above `timerCongestNumEachSlot`, in order.
+    /// Times of the slots that hold more timers than `timerCongestNumEachSlot`, in order.
     pub congested: Vec<Millis>,
     /// The encoded response to request code 60 (timer checkpoint).
     pub checkpoint: Vec<u8>,

@@ -1,10 +1,12 @@
 //! The timer wheel: an index of the timer topic by delivery time (Java: `TimerMessageStore`).
 //!
-//! ```text
-//! rmq_sys_wheel_timer --index--> timerlog/: one unit per timer, chained by slot <-- slots (in memory; file timerwheel)
-//!                                    '--> DueBatch --the broker appends, in one write--> messages in their topics
-//!                                                                                   '--> rmq_sys_timer_progress
-//! ```
+//! Indexing reads the timer topic, `rmq_sys_wheel_timer`, and appends one entry (a unit) per timer to the timer log in
+//! `timerlog/`. The units that are due in the same interval form a chain, and the wheel's slot for that interval points
+//! to the chain. The slots are kept in memory and written to the file `timerwheel`.
+//!
+//! For delivery, the wheel collects due timers in a `DueBatch`. In one write, the broker appends the messages to their
+//! real topics and a progress record to `rmq_sys_timer_progress`. A progress record says which timers have been
+//! delivered.
 //!
 //! The commit log is the source of truth for both the timers and their delivery. Every replica builds its own wheel, so
 //! the next leader, or this broker after a crash, continues exactly where its log ends (`partial_batch.rs`). Deliveries
@@ -16,7 +18,9 @@
 //! grow with the number of slots in use, not with the number of timers.
 //!
 //! Invariants:
-//! - No timer is delivered early, or before all records accepted by its due time are indexed, since one may recall it.
+//! - No timer is delivered early.
+//! - A timer is delivered only after every record stored before its due time is indexed, because one of them may recall
+//!   it.
 //! - A progress record follows the messages that it covers.
 //! - The checkpoint refers only to durable parts of the commit log.
 //! - A store without timers has no wheel.

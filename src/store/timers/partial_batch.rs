@@ -1,13 +1,15 @@
 //! Recovery of a timer batch that is only partly in the log, after a power loss, a full disk, or a failover to a leader
 //! that had not replicated all of it.
 //!
+//! A batch of delivered messages is enclosed by two progress records, which say which timers have been delivered:
+//!
 //! ```text
-//! previous progress, BATCH_START_FLAG | message | message | ... | new progress
-//!                                         '--PREPARED_TRANSACTION_OFFSET: -1 - the position of its timer
+//! previous progress, with BATCH_START_FLAG | message | message | ... | new progress
 //! ```
 //!
-//! No client can set that field. If the last progress record opens a batch, the messages after it show which timers
-//! were delivered.
+//! Each message links back to its timer: its PREPARED_TRANSACTION_OFFSET field holds `-1 - position`, where `position`
+//! is that of the timer's record. No client can set that field. If the last progress record opens a batch, the messages
+//! after it show which timers were delivered.
 
 use std::ops::ControlFlow;
 
@@ -51,7 +53,7 @@ impl Wheel {
             };
             // Check the topic, because the copy of a delay level message links to its original in the same field.
             let record = RecordView::parse(&record, BodyCrc::Trust).ok().filter(|record| record.topic == WHEEL_TIMER);
-            // Timers of a tick are delivered in order, so all earlier ones are done too.
+            // Timers of a tick (half a slot) are delivered in order, so all earlier ones of that tick are done too.
             if let Some(unit) = record.and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
             {
                 self.done.raise(unit.tick..unit.tick.next(), unit.offset + 1);

@@ -1,5 +1,8 @@
-//! Timer progress: the set of timers that are done, meaning delivered, recalled or copied forward. This module does no
-//! I/O.
+//! Timer progress: the set of timers that are done, meaning delivered, recalled or copied forward (appended again so
+//! that retention can delete their file). This module does no I/O.
+//!
+//! For each tick (half a slot of the timer wheel), the progress holds the queue offset in the timer topic below which
+//! that tick's timers are done:
 //!
 //! ```text
 //! queue offset  |#########     ####
@@ -7,6 +10,8 @@
 //!               |######################## ...        copied forward, whatever their time
 //!               '---------^burst-----^now---> tick
 //! ```
+//!
+//! A burst is a very large tick that later ticks overtake while it is being delivered.
 //!
 //! A single timestamp would not be enough, because a timer may reach the wheel after its slot was delivered, or after
 //! the clock was set back. A progress value has the same meaning on every replica, and two values can be merged without
@@ -16,7 +21,8 @@ use std::ops::Range;
 
 use crate::protocol::ids::{Millis, QueueOffset};
 
-/// One half of a slot's time span. Each half is delivered when it ends, so that no timer is a whole slot late.
+/// One half of a slot's time span; the second is called the late one. Each half is delivered when it ends, so that no
+/// timer is delayed by a whole slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tick(i64);
 

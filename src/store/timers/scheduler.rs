@@ -1,5 +1,8 @@
-//! Scheduling of the timer wheel's steps. The wheel is moved into each job, so it needs no locks. The store keeps the
-//! status from the last step.
+//! Scheduling of the timer wheel's steps. A step is one job that does a bounded amount of indexing and selects due
+//! timers. The wheel is moved into each job, so it needs no locks. The store keeps the status from the last step.
+//!
+//! A progress record is a commit log record that says which timers have been delivered. External progress covers
+//! deliveries without such a record, made by a Java broker or by a slave as acting master.
 
 use super::checkpoint::ExternalProgress;
 use super::dequeue::{Delivery, DueBatch};
@@ -38,7 +41,8 @@ pub(in crate::store) struct TimerScheduler {
     not_before: Moment,
 }
 
-/// The wheel's upcoming work and retention pin, as of its last step.
+/// The wheel's upcoming work and the part of the log that retention must keep for it, as of its last step.
+/// `has_unlogged` says whether the wheel knows of deliveries that no progress record covers yet.
 #[derive(Clone, Copy, Default)]
 struct WheelStatus {
     next_maintenance: Option<Moment>,
@@ -155,7 +159,7 @@ impl Store {
         }
     }
 
-    /// The oldest record that the wheel needs.
+    /// Returns the position of the oldest record that the wheel needs.
     pub(in crate::store) fn timer_retention_pin(&self) -> Option<PhysicalOffset> {
         let TimerRetentionPin { from, idle_at } = self.timers.status.pin;
         (self.timers.is_active && idle_at != Some(self.view().queue_range(WHEEL_TIMER, QueueId(0)).max)).then_some(from)

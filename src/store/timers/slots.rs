@@ -1,4 +1,5 @@
-//! The timer wheel's slots in use, and the file `timerwheel` (Java: `TimerWheel`).
+//! The timer wheel's slots in use, and the file `timerwheel` (Java: `TimerWheel`). A slot groups the timers that are
+//! due in the same interval, and a tick is one half of that interval. A unit is one timer's entry in the timer log.
 //!
 //! The file is written only for Java brokers and never read here, since the snapshot (`snapshot.rs`) holds more
 //! information. Java repairs it from the last two timer log files, so it is enough to write it when a timer log file

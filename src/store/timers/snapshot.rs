@@ -1,5 +1,5 @@
-//! The file `config/timerslots`: a snapshot of the wheel's in-memory state, so that a start reads only the units added
-//! since.
+//! The file `config/timerslots`: a snapshot of the timer wheel's in-memory state, so that a start reads only the timer
+//! log units (one per timer) added since.
 //!
 //! The timer checkpoint identifies the snapshot by its checksum. If the file is missing or does not match, the slots
 //! are rebuilt from the timer log.

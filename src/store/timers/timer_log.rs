@@ -1,4 +1,5 @@
-//! The timer log in `timerlog/`: one unit per timer, in the order of the timer topic (Java: `TimerLog`).
+//! The timer log in `timerlog/`: one fixed-size entry (a unit) per timer, in the order of the timer topic (Java:
+//! `TimerLog`). Each unit links to the previous unit of its wheel slot, forming a chain.
 //!
 //! New units stay in memory until they are saved with a checkpoint, because a Java broker would index units beyond the
 //! checkpoint a second time.
@@ -19,7 +20,7 @@ use crate::store::shared::Shared;
 
 pub(super) const DIR_NAME: &str = "timerlog";
 const UNIT_LEN: i64 = UNIT_BYTES as i64;
-/// Size of the blank that ends a file.
+/// Size of the blank marker that ends a file.
 const BLANK_BYTES: i64 = 16;
 /// Number of units per read when scanning forward. Reads backward along a chain are smaller, since its units may lie
 /// far apart.

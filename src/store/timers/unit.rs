@@ -1,12 +1,13 @@
-//! The timer log unit, which describes one timer. This module does no I/O.
+//! The timer log unit: the 52-byte entry that describes one timer. This module does no I/O.
 //!
 //! ```text
 //! i32 52 | i64 previous unit of the slot | i32 magic | i64 time | i32 delay | i64 record position | i32 record size
 //!        | i32 topic hash | i64 reserved
 //! ```
 //!
-//! Time plus delay is the slot's time. The reserved bytes, which Java never reads, hold the queue offset (44 bits),
-//! four flags and a checksum.
+//! Time plus delay is the time of the timer's wheel slot. The reserved bytes, which Java never reads, hold the queue
+//! offset (44 bits), four flags and a checksum. One of the flags says in which half of the slot (its tick) the timer is
+//! due.
 
 use bytes::{Buf, BufMut};
 
@@ -22,7 +23,8 @@ pub(super) const MAGIC_AT: usize = 12;
 const MAGIC: i32 = 1;
 const MAGIC_ROLL: i32 = 2;
 const MAGIC_DELETE: i32 = 4;
-/// Magic for a unit that Java must not deliver. Java skips a delete unit whose record names nothing to delete.
+/// Magic for a unit that Java must not deliver. Java takes it for a recall, and skips it because its record names no
+/// timer to delete.
 pub(super) const MAGIC_DONE: i32 = MAGIC | MAGIC_DELETE;
 /// Number of slots that the wheel spans: seven days at one slot per second, as in Java.
 pub(super) const SPAN_SLOTS: i64 = 7 * 24 * 3_600;

@@ -1,5 +1,13 @@
 //! The timer wheel's state, kept in step with the commit log: indexes new timers, removes finished ones and saves the
 //! result.
+//!
+//! - A unit is one timer's entry in the timer log. A slot groups the timers that are due in the same interval, and its
+//!   units form a chain. A tick is one half of a slot.
+//! - A recall is a record that cancels a timer.
+//! - A timer is copied forward when it is appended again so that retention can delete its file.
+//! - Progress is the set of timers that are done. A progress record stores it in the commit log. External progress
+//!   covers deliveries without such a record, made by a Java broker or by a slave as acting master.
+//! - A record is confirmed once it is flushed or committed as the configuration requires, and can be dispatched.
 
 use std::ops::RangeInclusive;
 
@@ -36,7 +44,8 @@ const IDLE_MILLIS: i64 = 10_000;
 /// Amount by which an acting master advances the checkpoint version. It covers the increments, one per second, that a
 /// Java master may have made since this slave last synced with it.
 const ACTING_MASTER_VERSION_LEAD: i64 = 60;
-/// A snapshot is written after this many unit changes per slot, so that it costs less than the changes did.
+/// A snapshot is written after this many unit changes per slot in use, so that writing it costs less than the changes
+/// did.
 const SNAPSHOT_CHANGES: usize = 2;
 /// Maximum number of snapshots per timer log file.
 const FILE_SNAPSHOTS_MAX: usize = 64;
@@ -57,7 +66,7 @@ pub(super) struct Wheel {
     /// The end offset of the timer topic and the time at which it was sampled. Cleared once indexing reaches that
     /// offset.
     index_target: Option<(QueueOffset, Millis)>,
-    /// All timers that were confirmed at this time are indexed.
+    /// The time up to which indexing is complete: all timers that were confirmed at this time are indexed.
     pub(super) horizon: Option<Millis>,
     /// The progress recorded in the commit log. `next_progress` is the queue offset of the first unread progress
     /// record.
@@ -75,7 +84,7 @@ pub(super) struct Wheel {
     oldest_unit: Option<TimerUnit>,
     /// Chains of finished slots whose units are still counted as waiting in the metrics.
     finished_chains: Vec<RangeInclusive<TimerLogOffset>>,
-    /// Scans of ticks whose delivery takes more than one step.
+    /// Unfinished scans of ticks whose delivery takes more than one step.
     pub(super) open: Vec<TickScan>,
     checkpoint: TimerCheckpointFile,
     metrics: WheelMetrics,
@@ -188,8 +197,8 @@ impl Wheel {
         unit.is_recall && !unit.is_beyond_span && unit.offset >= self.done_in_all_ticks()
     }
 
-    /// Returns whether a unit is a recall that delivery has passed but that is still needed, because a timer that was
-    /// copied forward comes after its recall.
+    /// Returns whether a unit is a recall that counts as done but must be kept. The timer that it cancels may have been
+    /// copied forward, and then lies after the recall in the log.
     pub(super) fn is_lingering_recall(&self, unit: &TimerUnit) -> bool {
         let slot_has_pending =
             || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));

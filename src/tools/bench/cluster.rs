@@ -20,7 +20,8 @@ use crate::protocol::json;
 use crate::protocol::sys_flag::perm;
 use crate::remoting::{Client, Limits, Transport};
 
-/// Longer than Java's `mqClientApiTimeout` of 3000 ms, because creating topics on a loaded Java broker takes longer.
+/// The timeout of a control request. It is longer than Java's `mqClientApiTimeout` of 3000 ms, because creating topics
+/// on a loaded Java broker takes longer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for the route of a new topic. A broker registers the topic immediately, and a Java NameServer
 /// serves it within a second.
@@ -31,7 +32,7 @@ const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) const CONTROL_CALLS_MAX: usize = 256;
 /// Time limit for unregistering. A broker that misses the request detects by itself that the clients are gone.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Java: `heartbeatBrokerInterval`.
+/// The interval between heartbeats (Java: `heartbeatBrokerInterval`).
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One queue of a topic on a master.

@@ -22,9 +22,9 @@ use crate::protocol::record::{self, BodyCrc};
 use crate::protocol::sys_flag::pull;
 use crate::remoting::{CallError, Client};
 
-/// Java: `brokerSuspendMaxTimeMillis`.
+/// How long the broker may hold a pull that finds no message (Java: `brokerSuspendMaxTimeMillis`).
 const SUSPEND_TIME: Duration = Duration::from_secs(15);
-/// Java: `consumerTimeoutMillisWhenSuspend`.
+/// The timeout of a pull (Java: `consumerTimeoutMillisWhenSuspend`).
 const PULL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause after a failed pull. A response with no new messages is not a failure.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,5 @@
-//! Statistics for one time interval on a set of connections. Intervals can be merged.
+//! Statistics for one time interval on a set of connections. Intervals can be merged. A recorder is one `IntervalStats`
+//! behind a lock, into which workers record their results.
 //!
 //! A request that is still in flight when a run ends is recorded with its age as latency, and so are the requests that
 //! it delayed ([`IntervalStats::finalize`]). Otherwise a server that stalls at the end would appear fast.
@@ -117,8 +118,9 @@ impl IntervalStats {
     /// Adds unfinished requests to the latencies at the end of a run.
     ///
     /// A request younger than the median latency carries no information and is ignored. An older one is recorded with
-    /// its age, and so are the requests that it delayed: in an open loop those that were due, and in a closed loop as
-    /// many as would have completed in that time.
+    /// its age, and so are the requests that it delayed. In an open loop (a fixed rate), those are the requests that
+    /// were due but not sent. In a closed loop (each request follows the previous response), they are as many as would
+    /// have completed in that time.
     pub(super) fn finalize(&mut self, is_open_loop: bool, overdue: Option<Overdue>) -> InFlightAtEnd {
         let micros = |age: Duration| u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
         let (median_us, longest) = (self.latency.value_at_quantile(0.5), self.latency.max());

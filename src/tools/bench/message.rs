@@ -12,7 +12,7 @@ use crate::protocol::headers::send::SendRequest;
 use crate::protocol::ids::Millis;
 use crate::protocol::properties::{self, key};
 
-/// `TopicValidator#AUTO_CREATE_TOPIC_KEY_TOPIC`.
+/// The template for automatically created topics (Java: `TopicValidator#AUTO_CREATE_TOPIC_KEY_TOPIC`).
 const DEFAULT_TOPIC: &str = "TBW102";
 
 /// Builds send requests. Bodies are slices of one block of random bytes, so they are incompressible and need no

@@ -1,7 +1,7 @@
 //! The load generator of `mqcontainer bench`: a client that measures any RocketMQ cluster, mqcontainer or Java.
 //!
 //! ```text
-//! arguments --validated--> Workload    cluster (request codes 105, 106, 17, 34) --> targets: a topic's queues
+//! arguments --validated--> Workload    cluster (routes, topic creation, heartbeats) --> targets: a topic's queues
 //!                          |
 //!      connections x in flight = workers, one task each:  send | consume ---call---> brokers
 //!                          |      schedule: when the next request is due
@@ -11,8 +11,9 @@
 //! ```
 //!
 //! Invariants:
-//! - In an open loop, latency is measured from the time a request was due, however long it waited for a free worker.
-//!   This avoids coordinated omission. Delay caused by the generator itself while workers were free is not counted.
+//! - In an open loop (a fixed request rate), latency is measured from the time a request was due, however long it
+//!   waited for a free worker. This avoids coordinated omission. Delay caused by the generator itself while workers
+//!   were free is not counted.
 //! - The warm-up appears only in the progress output. Server CPU is read at the start and end of the measurement.
 //! - Memory does not grow with the number of messages: only histograms, counts by code and one sample per second are
 //!   kept.

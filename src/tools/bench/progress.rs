@@ -1,4 +1,5 @@
-//! Monitoring of a run: samples the recorders every second, during the warm-up and then during the measurement.
+//! Monitoring of a run: collects the workers' statistics every second, during the warm-up and then during the
+//! measurement.
 
 use std::time::Duration;
 

@@ -46,7 +46,7 @@ pub(super) struct Settings {
     pub(super) messages_per_request: u32,
     pub(super) size_min: Option<usize>,
     pub(super) size_max: Option<usize>,
-    /// Messages per second; `None` for a closed loop.
+    /// The requested messages per second; `None` if the load runs as fast as the responses arrive.
     pub(super) rate: Option<f64>,
     pub(super) group: Option<String>,
     pub(super) warmup_s: f64,

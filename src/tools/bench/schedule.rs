@@ -1,9 +1,10 @@
 //! Request scheduling: when the next request is due, and from when its latency is measured.
 //!
-//! In an open loop, request `n` is due `n / rate` seconds after the start, whichever worker sends it. Workers take
-//! request numbers in order. When all workers are waiting for responses, further requests become due without being
-//! sent, and that delay counts as latency. Measuring only from the time of sending would omit exactly the requests that
-//! a stalled server delayed.
+//! In a closed loop, a worker sends its next request as soon as it has the previous response. In an open loop, the rate
+//! is fixed: request `n` is due `n / rate` seconds after the start, whichever worker sends it. Workers take request
+//! numbers in order. When all workers are waiting for responses, further requests become due without being sent, and
+//! that delay counts as latency. Measuring only from the time of sending would omit exactly the requests that a stalled
+//! server delayed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

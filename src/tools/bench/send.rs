@@ -18,7 +18,7 @@ use crate::protocol::codes::response;
 use crate::protocol::ids::Millis;
 use crate::remoting::{CallError, Client, PushError};
 
-/// Java: `sendMsgTimeout` of a producer.
+/// The timeout of a send (Java: a producer's `sendMsgTimeout`).
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after a request could not be sent, which prevents a busy loop against a dead server.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
@@ -31,8 +31,8 @@ struct Worker {
     client: Client,
     /// The broker index and the connection index.
     recorder_key: (usize, usize),
-    /// The latency start time of the request in flight, in microseconds plus one. Zero means that no request is in
-    /// flight.
+    /// The time from which the latency of the request in flight is measured, in microseconds since the start of the
+    /// load. One is added, so that zero can mean that no request is in flight.
     in_flight_since: AtomicU64,
 }
 

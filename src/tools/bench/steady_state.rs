@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-/// With fewer messages, Java's JIT compilers do not reach all the code that handles a message.
+/// The minimum number of messages in a warm-up. With fewer, Java's JIT compilers do not reach all the code that handles
+/// a message.
 const MESSAGES_MIN: u64 = 1_000_000;
 /// Length of the two consecutive windows that are compared. It smooths out the 10 ms CPU accounting ticks and
 /// occasional garbage collections.

@@ -1,4 +1,5 @@
-//! Errors that prevent or abort an import.
+//! Errors that prevent or abort an import. A source is the directory of a DLedger member, and the target is the new
+//! store, which is built in a staging directory. An ordinary commit log is one that was written without DLedger.
 
 use std::path::{Path, PathBuf};
 

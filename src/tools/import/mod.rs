@@ -1,4 +1,5 @@
-//! `mqcontainer import`: converts the directory of a Java broker in DLedger mode into an ordinary store.
+//! `mqcontainer import`: converts the directory of a Java broker in DLedger mode into an ordinary store, one with the
+//! commit log format of a broker without DLedger.
 //!
 //! ```text
 //!  --from ROOT --source--> log_files (read-only): [commitlog/ ...] dledger-n0/data/ ...

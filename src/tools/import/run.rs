@@ -1,4 +1,6 @@
-//! The steps of an import: choose a source, validate it, copy it and verify the result.
+//! The steps of an import: choose a source (the directory of one DLedger member), validate it, copy it and verify the
+//! result. A source may also have an ordinary commit log, written before the broker switched to DLedger, which precedes
+//! its DLedger log.
 
 use std::path::Path;
 use std::sync::Arc;

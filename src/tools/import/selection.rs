@@ -5,7 +5,7 @@
 
 use crate::protocol::dledger_entry::EntryId;
 
-/// The election state and committed index of one member.
+/// The election state and committed index of one member of the DLedger group. `last` is the last entry of its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub(super) last: Option<EntryId>,
@@ -18,14 +18,14 @@ pub(super) struct Candidate {
     pub(super) committed: i64,
 }
 
-/// Returns the index of the member to import. The first member wins a tie.
+/// Returns the position in `members` of the member to import. The first member wins a tie.
 pub(super) fn newest(members: &[Candidate]) -> usize {
     let rank = |index: usize| (members[index].last, members[index].votes, members[index].self_vote_term);
     (1..members.len()).fold(0, |best, index| if rank(index) > rank(best) { index } else { best })
 }
 
-/// Returns the index of a member whose committed index is beyond `last`. If there is one, the log that ends at `last`
-/// has lost entries, or the members belong to different groups.
+/// Returns the position in `committed` of a member whose committed index is beyond the log index `last`. If there is
+/// one, the log that ends at `last` has lost entries, or the members belong to different groups.
 pub(super) fn member_committed_beyond(committed: &[i64], last: i64) -> Option<usize> {
     committed.iter().position(|committed| *committed > last)
 }

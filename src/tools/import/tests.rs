@@ -1,4 +1,8 @@
 //! End-to-end tests of imports from synthetic directories. The interop tests cover directories written by Java.
+//!
+//! The last argument of `import` and `import_from` is the option `--cut-damaged`, which discards everything from the
+//! first corrupt entry on. The recurring 48 is the size of a DLedger entry header. Entries with magic number 1 hold
+//! messages, and those with 2 or 3 are internal to DLedger.
 
 #![allow(clippy::disallowed_methods, reason = "tests create and inspect files directly")]
 
@@ -94,7 +98,8 @@ impl Member {
         self
     }
 
-    /// Writes DLedger's checkpoint. Unless `stopped` is set, also writes the `abort` file that a crash leaves.
+    /// Writes DLedger's checkpoint with the given `committedIndex` and `endIndex`. The last argument is `true` for a
+    /// graceful shutdown; `false` also writes the `abort` file that a crash leaves.
     fn checkpoint(self, committed: i64, end: i64, stopped: bool) -> Member {
         let dledger_dir = self.root.join("dledger-n0");
         fs::create_dir_all(&dledger_dir).unwrap();
@@ -153,7 +158,8 @@ fn import_from(from: Vec<String>, to: &Path, cut_damaged: bool) -> Result<String
     run(&arguments, &mut machine)
 }
 
-/// Asserts that the new store contains exactly one queue, with the expected queue offsets and body lengths.
+/// Asserts that the new store at `to` contains exactly one queue. `log_start` is the offset at which its commit log
+/// starts, and `expected` lists its messages as (queue offset, body length).
 fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
     let mut names: Vec<PathBuf> =
         fs::read_dir(to.join("commitlog")).unwrap().map(|entry| entry.unwrap().path()).collect();

@@ -1,7 +1,7 @@
 //! Requests that read or update the broker's configuration and export its offset tables (Java: `AdminBrokerProcessor`).
 //!
-//! Runtime statistics are in `runtime_info.rs`. TRIGGER_DELETE_FILES (27) is rejected as unsupported (response code 3);
-//! Java has no handler for it either.
+//! Runtime statistics are in `runtime_info.rs`. `turn` is the context that all handlers share: time, configuration and
+//! role.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -35,9 +35,9 @@ impl Core {
         let text = std::str::from_utf8(&body)
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
         let (config, changes) = self.turn.config.update(text).map_err(config_update_error)?;
-        // Only a request that names a membership key changes the voters, because the configuration file may list other
-        // voters than the Raft group has. Such a request does so even if this broker already has the value, since it
-        // may have received the update before it became leader.
+        // The Raft voters change only if the request names a membership key, because the configuration file may list
+        // other voters than the Raft group has. They change even if this broker already has the requested value: it may
+        // have stored that value earlier, as a follower, when it could not change the voters.
         if ["dLegerPeers", "raft.learners"].iter().any(|key| text.contains(key)) {
             self.change_voters(now, config.dledger.as_ref(), actions)?;
         }
@@ -49,8 +49,8 @@ impl Core {
             self.config_version.next(now, 0);
             self.turn.reconfigure(Arc::new(config));
             actions.push(Action::Reconfigure { config: Arc::clone(&self.turn.config) });
-            // On this action the container also connects to any new group members, and keeps these settings for
-            // restarting the broker after a failure.
+            // `RegisterTopics` also publishes the new configuration to the container, which connects to any new group
+            // members and keeps the configuration for restarting the broker after a failure.
             actions.push(Action::RegisterTopics);
         }
         if self.turn.config.requests.permission != permission {

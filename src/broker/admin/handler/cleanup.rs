@@ -1,7 +1,7 @@
 //! Manual cleanup requests (Java: `AdminBrokerProcessor`).
 //!
 //! The response is sent as soon as the cleanup is scheduled. The files are deleted in the background, as for a deleted
-//! topic.
+//! topic. `Turn` is the context that all handlers share: time, configuration, role and a read-only view of the store.
 
 use std::sync::Arc;
 

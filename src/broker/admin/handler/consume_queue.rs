@@ -27,7 +27,8 @@ pub struct ConsumeQueueQuery {
     body: ConsumeQueueUnits,
 }
 
-/// Validates a QUERY_CONSUME_QUEUE request and builds the query for it.
+/// Validates a QUERY_CONSUME_QUEUE request and builds the query for it. A negative `index` counts back from the end of
+/// the queue.
 pub(crate) fn consume_queue(
     catalogue: &Catalogue,
     clients: &Clients,

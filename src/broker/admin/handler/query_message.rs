@@ -1,8 +1,8 @@
 //! Read-only store lookups: a message by offset or key, a queue offset by time, and a queue's earliest store time.
 //!
-//! The core validates the request and builds a [`Query`]. A reader task runs it against the store's view, first using
-//! only the page cache and then, if necessary, on the I/O pool. The reader sends the response without involving the
-//! core again.
+//! The core (the broker's state and logic, without I/O) validates the request and builds a [`Query`]. A reader task
+//! runs it against a read-only view of the store, first using only the page cache and then, if necessary, on the I/O
+//! pool. The reader sends the response without involving the core again.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Statistics requests about topics, groups and clients (Java: `AdminBrokerProcessor`).
 //!
-//! The core fills in the values that it has in memory. [`StatsQuery`] then reads the store times of messages from the
-//! commit log.
+//! Each request has two steps. Its handler fills in the values that the broker has in memory. A reader task then runs
+//! the [`StatsQuery`], which reads the store times of messages from the commit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,12 +3,13 @@
 //! ```text
 //! running info (307)      forward to one client -> relay its response
 //! consume directly (309)  read the message -> forward to one client -> relay its response
-//! consumer status (223)   send request 221 to each client -> merge their responses
+//! consumer status (223)   send GET_CONSUMER_STATUS_FROM_CLIENT to each client -> merge their responses
 //! reset offset (222)      find the offsets for the time -> reset them -> send the new offsets to held pulls
 //! ```
 //!
 //! An offset reset works like Java's default (`useServerSideResetOffset`). The broker changes the offsets itself, even
-//! if the group is offline, and ignores `isForce`. A client receives the new offset with its next pull.
+//! if the group is offline, and ignores `isForce`. A client receives the new offset with its next pull, or at once if
+//! it has a held pull (one suspended by long polling). A `to: RequestId` parameter is the request to respond to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,8 +57,9 @@ impl Core {
         let header = ResetOffsetRequest::decode(&command.ext)?;
         let (topic, config) = self.metadata.topic(header.topic)?;
         let (group, _) = self.metadata.group(header.group)?;
-        // The POP state is loaded once all messages acknowledged by earlier leaders are in the consume queues. Before
-        // that, a reset to the end of a queue would fail to skip those messages.
+        // A newly elected master loads its POP state (`leases`, the in-flight messages) only when all messages that
+        // earlier masters acknowledged are in its consume queues. Before that, a reset to the end of a queue would fail
+        // to skip those messages.
         if self.ha.may_lag(&self.turn) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }

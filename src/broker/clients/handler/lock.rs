@@ -1,6 +1,8 @@
 //! LOCK_BATCH_MQ (41) and UNLOCK_BATCH_MQ (42), with which ordered consumers lock queues.
 //!
-//! A lock is granted by this broker alone or, with `lockInStrictMode`, by a majority of its broker group.
+//! A lock is granted by this broker alone or, with `lockInStrictMode`, by a majority of its broker group: each broker
+//! votes by granting or refusing the lock. A `to: RequestId` parameter is the client's request, which waits for the
+//! response.
 
 use std::collections::BTreeSet;
 

@@ -19,7 +19,7 @@ const RESYNC_MARKER: &str = "*";
 pub struct SlavesFile {
     /// The slaves that have replicated from this master.
     pub ids: BTreeSet<BrokerId>,
-    /// Whether the master must replicate the whole log of one slave before it leads.
+    /// Whether the master must replicate the whole log of one slave before it may write to its own log.
     pub needs_resync: bool,
     /// The slave that the master resyncs from, once part of that slave's log has arrived.
     pub source: Option<BrokerId>,
@@ -73,8 +73,8 @@ impl KnownSlaves {
         self.current.ids.insert(slave);
     }
 
-    /// Keeps only the slaves whose logs were compared, and ends a pending resync. Called when the master starts to
-    /// lead, after which it can fetch nothing from the other slaves.
+    /// Keeps only the slaves whose logs the master compared with its own, and ends a pending resync. Called when the
+    /// master starts its new epoch, after which it can fetch nothing from the other slaves.
     pub(in crate::broker) fn reset_to(&mut self, compared: &BTreeSet<BrokerId>) {
         self.current = SlavesFile { ids: compared.clone(), ..SlavesFile::default() };
     }

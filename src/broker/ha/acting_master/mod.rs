@@ -1,21 +1,17 @@
 //! The role of a broker in a configured master-slave group: pre-online, serving, or acting for a master that is down
 //! (Java: `BrokerController.isIsolated`, `BrokerPreOnlineService`, `changeSpecialServiceStatus`).
 //!
-//! ```text
-//!                 enableSlaveActingMaster, totalReplicas > 1
-//! start ----------------------------------------------------> pre-online --(pre_online/)--> online
-//!    \-- any other broker --------------------------------------------------------------------^
+//! With `enableSlaveActingMaster` and `totalReplicas > 1`, a broker starts in the pre-online phase, in which it
+//! synchronizes with the other members (`pre_online/`). Other brokers normally go online at once. An online slave is
+//! the acting master as long as no member with a smaller id is alive.
 //!
-//! online slave:  plain <--- a member with a smaller id is alive / none is ---> acting master
-//! ```
+//! A pre-online broker is not registered with the NameServers. It rejects requests that would make its state differ
+//! from that of the other members, and only exchanges commit log offsets. An acting master accepts no sends either. It
+//! serves consumers, locks queues, and has another master store the delayed messages that come due (`escape.rs`).
 //!
-//! A pre-online broker is not registered. It rejects requests that would make it differ from the others, and only
-//! exchanges the positions of logs. An acting master accepts no sends either. It serves consumers, locks queues, and
-//! has another master store the delayed messages that come due (`escape.rs`).
-//!
-//! There is no election: each slave looks at the members that its NameServers report. Two slaves may therefore act at
-//! once for a moment, which can duplicate messages but loses none. A returning master first makes its slaves step down
-//! (`handler/step_down.rs`).
+//! There is no election: each slave decides from the members that its NameServers report. Two slaves may therefore both
+//! be acting master for a moment, which can duplicate messages but loses none. A returning master first makes its
+//! slaves step down (`handler/step_down.rs`).
 //!
 //! Invariants:
 //! - A broker never returns to the pre-online phase, and delivers nothing during it.
@@ -85,7 +81,8 @@ impl GroupState {
         self.pre_online.is_some()
     }
 
-    /// Records the presence. Returns it if it has changed, so that the container can be notified.
+    /// Records the presence: whether the broker is pre-online, online or diverged. Returns it if it has changed, so
+    /// that the container can be notified.
     #[must_use]
     pub(crate) fn update_presence(&mut self, presence: Presence) -> Option<Presence> {
         (self.presence.as_ref() != Some(&presence)).then(|| self.presence.insert(presence).clone())

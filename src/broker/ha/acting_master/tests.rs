@@ -35,6 +35,11 @@ fn report_members(bench: &mut Bench, ids: &[i64]) {
 
 /// Drains the broker's outgoing actions as short descriptions. Pre-online status updates, epoch saves and registrations
 /// are omitted.
+/// - `906 of ADDRESS`: a request with code 906 is sent to that member. The codes are 21 (topics), 42 (unlock queues),
+///   43 (consumer offsets), 45 (delay offsets), 201 (groups), 906 (HA address), 1007 (epochs) and 990103 (step down).
+/// - `follow ADDRESS HA_ADDRESS`: the broker replicates from there. `follow None None` stops replication.
+/// - `escape t 3 of 1 x0 ...`: a message for queue 3 of topic `t` is forwarded to another master. The topic has 1 write
+///   queue, the message was reconsumed 0 times, and its properties follow.
 fn take_actions(bench: &mut Bench) -> Vec<String> {
     let describe = |action: Action| match action {
         Action::SetPresence(Presence::Online) => Some("online".to_owned()),
@@ -90,7 +95,7 @@ fn connect_slave(bench: &mut Bench, slave: i64) {
     bench.event(Event::Replication(LinkEvent::Opened { session, info, traffic: Arc::default() }));
 }
 
-/// Completes the escape identified by `then` with the given result.
+/// Completes the escape (the forwarding of a message to another master) identified by `then` with the given result.
 fn finish_escape(bench: &mut Bench, then: AfterEscape, result: Result<(), &str>) {
     bench.event(Event::Escaped { then, result: result.map_err(str::to_owned) });
 }

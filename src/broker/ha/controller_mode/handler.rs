@@ -1,5 +1,8 @@
-//! Connects a [`Replica`] to the broker: passes the broker's state to the replica, and turns the replica's effects into
-//! broker actions.
+//! Connects a [`Replica`], the state machine of Controller mode, to the broker. Passes the broker's state to the
+//! replica, and turns the replica's effects (the operations that it requests) into broker actions.
+//!
+//! A `Term` is a master epoch here. The confirm offset is the offset up to which consumers may read the log. A greeting
+//! is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO.
 
 use smallvec::SmallVec;
 
@@ -125,8 +128,8 @@ impl Core {
                 actions.push(Action::Commit { end });
             }
             self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
-            // State that features save in their own files must survive both a power failure and an election, so the
-            // offset must be both flushed and confirmed.
+            // The progress that the broker saves in separate files must survive both a power failure and an election,
+            // so an offset counts as committed only once it is both flushed and confirmed.
             self.on_committed(end.min(ends.flushed), actions);
         }
         let presence = self.ha.presence();
@@ -251,7 +254,8 @@ impl Leadership {
 }
 
 /// Returns how many slaves must have a new topic or group before it is acknowledged in Controller mode, or `None` if
-/// this mode adds no requirement.
+/// this mode adds no requirement. `is_message` is true if the response is for a sent message rather than an admin
+/// request.
 pub(in crate::broker) fn slaves_required_for_metadata(turn: &Turn, is_message: bool) -> Option<usize> {
     let mode = turn.config.controller_mode.as_ref()?;
     (mode.all_ack || !is_message).then_some(ALL_IN_SYNC_STATE_SET)

@@ -64,8 +64,8 @@ impl Identity {
     }
 }
 
-/// Returns the saved identity, if any, and whether log loss is suspected. `may_have_lost_log` is the finding of the
-/// current startup, which is saved in the marker file. Blocks on disk I/O.
+/// Returns the saved identity, if any, and whether log loss is suspected. `may_have_lost_log` is true if the current
+/// startup found that messages may be lost, in which case the marker file is created. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails if a file cannot be read or written, or belongs to another broker.

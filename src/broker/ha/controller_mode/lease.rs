@@ -11,8 +11,7 @@ use crate::protocol::ids::{BrokerId, Moment};
 /// How long a replica refrains from leading after it gives a promise, even if it is elected.
 pub(super) const PROMISE_MILLIS: i64 = 1_000;
 
-/// How long before the lease expires the master starts to request promises. The next constant is the interval between
-/// requests.
+/// How long before the lease expires the master starts to request promises.
 const PROMISE_REQUEST_LEAD_MILLIS: i64 = 500;
 const PROMISE_REQUEST_INTERVAL_MILLIS: i64 = 200;
 

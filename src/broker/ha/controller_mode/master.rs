@@ -1,4 +1,7 @@
 //! The state of a replica from its election as master until it steps down.
+//!
+//! The master accepts messages only under a lease from the Controller, or while its slaves have promised not to become
+//! master (`lease.rs`). In a handover, it stops accepting messages and lets its slaves catch up before it resigns.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +28,8 @@ const ADDRESSES_MAX: usize = 64;
 /// The progress of an elected replica toward leading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The store is being promoted: the queue offsets of some records are not known yet, or the log is not flushed.
+    /// The store is being switched from replicating to accepting appends. That is complete once the queue offsets of
+    /// all records are known and the log is flushed.
     Promoting,
     /// The new epoch is being saved to disk, since the given time.
     SavingEpoch(Moment),
@@ -92,8 +96,8 @@ impl Master {
         self.phase == Phase::Leading && self.resigns_at.is_none() && self.lease.is_valid(now, self.set.electable())
     }
 
-    /// Returns whether slaves may drop their earlier promises: previous masters no longer write, and this master relies
-    /// on no promise.
+    /// Returns whether slaves may drop their earlier promises not to become master. That is safe once previous masters
+    /// no longer write and this master relies on no promise.
     pub fn releases_promises(&self, now: Moment) -> bool {
         self.may_write(now) && self.lease.has_no_promises(now)
     }

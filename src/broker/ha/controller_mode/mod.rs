@@ -1,29 +1,29 @@
 //! Controller mode: a Controller decides the broker's role (`enableControllerMode`; Java: `ReplicasManager`,
-//! `AutoSwitchHAService`). Pure, except for `identity_files.rs`.
+//! `AutoSwitchHAService`). Only `identity_files.rs` does I/O.
 //!
-//! ```text
-//! Controllers <--id, heartbeats, 1001--> session --Assignment--> replica --Effect--> handler: role, log, responses
-//!                                                                   |
-//!                  as master: lease (may it write?), sync_state_set (which replicas need a message, what is confirmed)
+//! - `session.rs` obtains an id from the Controllers, sends heartbeats, and turns the responses into an `Assignment`.
+//! - `replica/` chooses the role from the assignment, and returns each operation that it needs as an `Effect`.
+//! - `handler.rs` applies the effects to the broker's role, log and pending responses.
+//! - On a master, `lease.rs` decides whether it may write. `sync_state_set.rs` decides which replicas must have a
+//!   message before it is confirmed, that is, visible to consumers.
 //!
-//! waiting --elected--> promoting --offsets known, log flushed--> opening --epoch on disk--> marking --> leading
-//!    |  ^-------------------------------------------hands over----------------------------------------------'
-//!    '--another is elected--> slave: asks for the master's HA address (906), truncates what that lacks, replicates
-//! ```
+//! An elected replica waits until its queue offsets are known and its log is flushed. It then saves the new epoch,
+//! appends a marker record, and leads until it hands over. If another replica is elected, this one becomes a slave: it
+//! requests the master's HA address (request code 906), truncates whatever the master lacks, and replicates.
 //!
 //! The log is replicated by `replication/` with the master epoch as the term, and metadata as between any master and
 //! slave. The role changes in the same way as that of a DLedger member (`ha/dledger/handler/`).
 //!
 //! Invariants:
-//! - A master epoch is led once, by one incarnation of one replica. A replica that is still named master after a
-//!   restart requests a new election.
+//! - A master epoch is led once, by one incarnation (one run from start to stop) of one replica. A replica that is
+//!   still named master after a restart requests a new election.
 //! - A master writes only while no other replica can: under a lease from the Controller, or while all electable
 //!   replicas have promised not to lead.
 //! - Every replica that the Controller may consider a member of the SyncStateSet has all confirmed messages, or reports
 //!   suspected log loss.
 //! - A replica leaves the set only after everything that it confirmed is on the master's disk.
 //!
-//! This feature knows nothing about sockets or how the Controllers reach consensus.
+//! This module knows nothing about sockets or how the Controllers reach consensus.
 
 pub(crate) mod handler;
 mod identity_files;
@@ -57,7 +57,8 @@ pub enum ReplicaCall {
     /// A heartbeat: the index of the Controller, the send time, and whether that Controller has been silent for longer
     /// than the heartbeat timeout.
     Heartbeat(usize, Moment, bool),
-    /// A request that leads to an id or a role: the request code, the index of the Controller, and the send time.
+    /// A request to a Controller for registration or election: the request code, the index of the Controller, and the
+    /// send time.
     ControllerRequest(i32, usize, Moment),
     /// A request to change the SyncStateSet in the given master epoch.
     AlterSyncStateSet(Term),

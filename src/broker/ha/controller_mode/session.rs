@@ -1,10 +1,13 @@
 //! A replica's session with the Controllers: the requests that it sends and the handling of their responses.
 //!
-//! ```text
-//! find leader (1005) -> next id (1012) -> save -> apply for id (1013) -> save -> register (1003) -> heartbeats to all (904)
-//! mqcontainer Controller: the leader responds to a heartbeat with master, SyncStateSet and lease, and starts elections itself
-//! Java Controller:        after each heartbeat the replica queries the master (1004), and requests an election if there is none (1002)
-//! ```
+//! To register, a replica finds the Controller leader (request code 1005), fetches the next free id (1012), saves it,
+//! applies for it (1013), saves it as granted, and registers (1003). From then on it sends heartbeats to all
+//! Controllers (904).
+//!
+//! - An mqcontainer Controller starts elections itself. Its leader responds to a heartbeat with the master, the
+//!   SyncStateSet and a lease: a period in which it will elect no other master.
+//! - With a Java Controller, the replica queries the master after each heartbeat (1004), and requests an election if
+//!   there is none (1002).
 
 use std::sync::Arc;
 
@@ -36,7 +39,8 @@ pub(super) struct Assignment {
     pub epoch: Term,
     /// The master's id and address.
     pub master: Option<(BrokerId, Arc<str>)>,
-    /// The incarnation of the master that was elected. The Java Controller does not track it.
+    /// The incarnation (one run from start to stop) of the master that was elected. The Java Controller does not track
+    /// it.
     pub master_incarnation: Option<i64>,
     pub set: SyncStateSet,
     /// When the request was sent, and for how many milliseconds from then no other replica will be elected.
@@ -88,8 +92,8 @@ pub(super) struct ControllerSession {
     configured_count: usize,
     /// When each Controller last responded to a heartbeat, or when its connection was last given up.
     last_response_at: Vec<Moment>,
-    /// Whether each Controller has yet to respond to the last heartbeat. If so, one heartbeat to it is skipped.
-    /// Otherwise a master that receives no responses would keep postponing its own replacement.
+    /// For each Controller, whether the last heartbeat still awaits a response. If so, the next heartbeat to it is
+    /// skipped. Otherwise a master that can send but not receive would keep postponing its own replacement.
     heartbeat_pending: Vec<bool>,
     leader: Option<usize>,
     /// The index of the Controller that was queried last. The search for the leader continues after it.
@@ -99,8 +103,7 @@ pub(super) struct ControllerSession {
     registration: RegistrationStep,
     /// When the next request other than a heartbeat may be sent. `None` while one is in flight.
     next_request_at: Option<Moment>,
-    /// The broker id with which to request an election from a Java Controller. `needs_poll` is set when that Controller
-    /// must be queried for the master.
+    /// The broker id with which to request an election from a Java Controller.
     election_candidate: Option<BrokerId>,
     needs_poll: bool,
     /// The Java Controller's `enableElectUncleanMaster`, once it has been fetched from the leader.
@@ -231,8 +234,8 @@ impl ControllerSession {
             ));
         }
         self.election_candidate = match self.is_java {
-            // The id -1 makes it the Controller's own election, so the epoch ends even if no other replica can be
-            // elected.
+            // With the id -1, the Java Controller treats the election as one that it triggered itself. The epoch then
+            // ends even if no other replica can be elected.
             true if has_resigned => Some(BrokerId(-1)),
             true if lacks_master && !report.learner && !report.stopping => self.id,
             _ => None,

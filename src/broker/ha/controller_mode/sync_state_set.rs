@@ -1,9 +1,12 @@
-//! A master's SyncStateSet: which slaves belong in it, and the offset up to which all of them have the log.
+//! A master's SyncStateSet: which slaves belong in it, and the confirm offset, up to which all of them have the log.
 //!
-//! ```text
-//! grows:    a slave keeps up --> sends wait for it --> it has everything confirmed --> proposed --> agreed
-//! shrinks:  link closed, or too slow --> the master flushes what is confirmed --> proposed --> agreed --> sends no longer wait for it
-//! ```
+//! The master computes the desired set and proposes it to the Controller. The agreed set is the one that the Controller
+//! has accepted.
+//!
+//! - Adding a slave: once the slave keeps up, sends start to wait for it. It is proposed when it has everything up to
+//!   the confirm offset.
+//! - Removing a slave whose link is closed or too slow: the master first flushes its log up to the confirm offset, and
+//!   then proposes the smaller set. Sends stop waiting for the slave once the Controller has agreed.
 //!
 //! The Controller may have accepted a proposal whose response was lost. The master therefore waits for every proposed
 //! slave until the set has a new epoch, which voids all outstanding proposals.
@@ -57,7 +60,7 @@ struct SlaveProgress {
 #[derive(Debug, Default)]
 pub(super) struct SyncStateTracker {
     own_id: BrokerId,
-    /// The value of `haMaxTimeSlaveNotCatchup`. The next field is `minInSyncReplicas`.
+    /// The value of `haMaxTimeSlaveNotCatchup`.
     max_lag_millis: i64,
     min_in_sync: usize,
     agreed: ReplicaIds,
@@ -135,8 +138,8 @@ impl SyncStateTracker {
         self.slaves.get(&id).and_then(|slave| slave.link).map(|link| link.acked_offset).unwrap_or_default()
     }
 
-    /// Returns whether a member is about to be removed. Only flushed data is confirmed then, because after a power
-    /// failure of the master that member might be the only one with the rest.
+    /// Returns whether a member is about to be removed. The confirm offset then covers only flushed data, because after
+    /// a power failure of the master the removed member might be the only one with the unflushed data.
     pub fn is_shrinking(&self) -> bool {
         matches!(self.proposed, Some((_, true))) || self.agreed.iter().any(|id| !self.desired.contains(id))
     }
@@ -249,7 +252,8 @@ mod tests {
         set
     }
 
-    /// Updates the tracker, and returns the confirm offset and the proposed set (empty if there is no proposal).
+    /// Updates the tracker of master 1, and returns the confirm offset and the proposed set (empty if there is no
+    /// proposal). `acked` has a `(slave id, acknowledged offset)` pair for each connected slave.
     fn update(
         set: &mut SyncStateTracker,
         now: i64,

@@ -1,4 +1,5 @@
-//! Offset queries that wait until an elected broker knows what its group has committed.
+//! Offset queries that wait until a broker in DLedger or Controller mode knows how much of the log its group has
+//! committed. Until then, the max offsets of its queues may be too low.
 
 use std::collections::VecDeque;
 

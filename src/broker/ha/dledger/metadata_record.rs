@@ -1,10 +1,9 @@
 //! The record for a change of one topic or consumer group in the log of a DLedger group: a message of
-//! [`topic_name::DLEDGER_TABLES`]. Pure.
+//! [`topic_name::DLEDGER_TABLES`].
 //!
-//! ```text
-//! {"groupConfig":null, "name":"orders", "table":"TOPIC", "topicConfig":{Java's TopicConfig}}     no configuration: deleted
-//! property MQC_GONE_TOPIC=orders on a topic deletion: the store removes the topic's queues whenever it dispatches the record
-//! ```
+//! The body is JSON, such as `{"name":"orders","table":"TOPIC","topicConfig":{...}}` with Java's `TopicConfig`. A body
+//! without a configuration deletes the topic or group. A topic deletion also has the property `MQC_GONE_TOPIC=orders`,
+//! which makes the store remove the topic's queues whenever it dispatches the record.
 //!
 //! A record contains the complete entry and nothing else. The newest record for a name therefore defines the entry, and
 //! replaying all records gives the same result.

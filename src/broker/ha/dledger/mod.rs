@@ -1,17 +1,17 @@
-//! DLedger mode: how a broker reacts when [`crate::quorum`] reports that it leads, follows or has committed records
-//! (Java: `DLedgerRoleChangeHandler`, `DLedgerCommitLog`). Pure, except for `state_file.rs`.
+//! DLedger mode: the broker's reactions to elections and commits in its Raft group (Java: `DLedgerRoleChangeHandler`,
+//! `DLedgerCommitLog`). Only `state_file.rs` does I/O.
 //!
-//! ```text
-//! envelopes, link reports, disk, time --> quorum --> Save: write raftState      Send: an envelope to another member
+//! The broker passes Raft messages, replication progress, disk results and the time to [`crate::quorum`]. That module
+//! tells it when to write the `raftState` file, send a Raft message, or change its role.
 //!
-//! Elected:    the store computes each queue's next offset --> Mark: append the marker --> Leads: role SYNC_MASTER
-//! StepsDown:  waiting requests get a response, role SLAVE, the log accepts bytes from the leader of that term only
-//! Commit:     the store makes the records visible, and producers get their responses
-//! ```
+//! 1. When this member is elected, the store determines each queue's next offset. It derives them from the undispatched
+//!    records too, so it need not wait for dispatch.
+//! 2. The member appends a marker, the first record of its term. It is then the leader: a SYNC_MASTER with id 0.
+//! 3. When records are committed, the store makes them visible, and producers get their responses.
+//! 4. When the member steps down, waiting requests get a response and it becomes a SLAVE. Its log then accepts data
+//!    only from the leader of the current term.
 //!
-//! A leader is a SYNC_MASTER with id 0 as soon as its marker is in its log. Every other member is a SLAVE whose id is
-//! its member number plus one. A new leader does not wait for dispatch: it counts the records that are not dispatched
-//! yet.
+//! Every member other than the leader is a SLAVE whose id is its member number plus one.
 //!
 //! Topics and groups go through the log (`handler/metadata.rs`). A change is acknowledged when it is committed, and
 //! every later leader has it, even before dispatching it. Followers fetch consumer offsets as a slave does, ten times a
@@ -20,13 +20,13 @@
 //!
 //! Invariants:
 //! - The epoch that a leader writes has the number of its term.
-//! - Bytes, truncations and epochs from a link of another term are rejected.
-//! - A send succeeds only by a commit in the term in which it was appended. Otherwise its outcome is reported as
+//! - Data, truncations and epochs from a replication link of another term are rejected.
+//! - A send succeeds only if it is committed in the term in which it was appended. Otherwise its outcome is reported as
 //!   unknown.
 //! - Committed records are never truncated. The member fails instead, and the other brokers of the container keep
 //!   running.
 //!
-//! This feature knows nothing about sockets or how envelopes are transported.
+//! This module knows nothing about sockets or how Raft messages are transported.
 
 pub(crate) mod deferred_queries;
 pub(crate) mod handler;

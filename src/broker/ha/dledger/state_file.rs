@@ -1,5 +1,5 @@
-//! Loading of a DLedger member's persistent state at startup: the `raftState` file, or a store that belonged to a
-//! master or slave until now.
+//! Loading of a DLedger member's persistent state at startup, from the `raftState` file. A store converted from
+//! master-slave mode has no such file yet. An "incarnation" is one run of the broker, from start to stop.
 
 use std::path::{Path, PathBuf};
 
@@ -51,7 +51,8 @@ impl BootMarker {
         BootMarker { path, content, lost_power: !stopped_cleanly && !is_safe }
     }
 
-    /// Writes the marker for the new incarnation. The caller must have saved the finding of `inspect` to disk first.
+    /// Writes the marker for the new incarnation. If `lost_power` is set, the caller must have recorded that on disk
+    /// first, because the new marker erases the evidence.
     ///
     /// # Errors
     /// Returns [`StateFileError::Io`] if the file cannot be written.
@@ -119,7 +120,7 @@ pub fn open_state(
     };
     let newest = epochs.newest().map(|epoch| Term(epoch.number));
     let mut hard_state = initial_hard_state(saved.clone(), newest, config);
-    // A member that ever had a leader has at least one byte of that leader's term, so a log without epochs must have
+    // The log of a member that ever had a leader has an epoch of that leader's term, so a log without epochs must have
     // been emptied.
     let is_emptied = newest.is_none() && hard_state.membership.id.term > Term(0);
     let suspected_loss = if is_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) {

@@ -1,14 +1,12 @@
 //! Catch-up status of a replica. Its master may be stopped, or the master's disk replaced, only after the replica has
-//! caught up. Pure.
+//! caught up.
 //!
-//! ```text
-//!  a slave    polls its master's max offset every second (catch_up_task.rs) --\
-//!  a member   receives the commit offset from its DLedger leader --------------+--> CatchUp --> CatchUpStatus --> /readyz, /brokers
-//!                                       the local end offset and link state --/
-//! ```
+//! The upstream broker is the master or DLedger leader that the replica replicates from. A slave polls its master's max
+//! offset every second (`catch_up_task.rs`), and a DLedger follower receives the commit offset from its leader.
+//! `CatchUp` compares that offset with the local log, and `/readyz` and `/brokers` show the resulting `CatchUpStatus`.
 //!
 //! A replica has caught up once it has everything that its upstream broker last reported. With SYNC_FLUSH, that data
-//! must be on disk. The status is lost when the replica falls too far behind (`haMaxGapNotInSync`) or has no link to an
+//! must be on disk. It stops being caught up when it falls too far behind (`haMaxGapNotInSync`) or has no link to an
 //! upstream broker that is alive. After a restart, the replica must catch up again.
 
 use crate::protocol::ids::PhysicalOffset;

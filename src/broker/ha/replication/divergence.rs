@@ -1,10 +1,10 @@
-//! Detection of slaves that have commit log data that their master lacks. Such a master is not ready, so that an
-//! operator does not go on to replace the slave's disk.
+//! Detection of slaves that have commit log data that their master lacks. Such a master reports that it is not ready
+//! (`/readyz`), so that an operator does not go on to replace the slave's disk.
 //!
-//! ```text
-//! a slave repeats its handshake and never replicates ------------------------> diverged, until the slave replicates
-//! the master started empty, and NameServers report others of its name -------> not ready until each has connected or is gone
-//! ```
+//! There are two cases:
+//! - A slave repeats its handshake and never replicates. It counts as diverged until it does replicate.
+//! - The master started with an empty log, and the NameServers report other brokers of its name. The master is not
+//!   ready until each of them has connected or is no longer reported.
 //!
 //! A master that starts empty and is the only broker of its name is ready at once, so no startup waits for a slave's
 //! response. The same holds for a master whose only NameServer runs in its own container and starts with it, because it

@@ -1,4 +1,5 @@
-//! The state of the replication links of a broker, both to its slaves and to its master.
+//! The state of the replication links of a broker, both to its slaves and to its master. "Leader" means a master or a
+//! DLedger leader, and "follower" means any broker that replicates from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,13 +2,14 @@
 //! transfer itself is in [`crate::replication`].
 //!
 //! `links.rs` tracks the connections, `catch_up.rs` whether a replica has caught up, and `divergence.rs` whether a
-//! slave has a different log. `queue_ends.rs` fetches the max offsets of queues whose messages expired before a replica
-//! started.
+//! slave has a different log. `queue_ends.rs` fetches the "queue ends": the max offsets of queues whose messages
+//! expired before a replica started.
 //!
 //! Invariants:
-//! - A slave quarantines confirmed messages before it truncates them (`handler/slave.rs`).
-//! - Queue offsets never go back, even on a replica that started after all messages of a queue had expired.
-//! - A master is not ready while another broker of its name has a log that it lacks.
+//! - Before a slave truncates messages that consumers could see, it copies them to a quarantine directory
+//!   (`handler/slave.rs`).
+//! - Queue offsets never decrease, even on a replica that started after all messages of a queue had expired.
+//! - A master is not ready while another broker of its name has log data that the master lacks.
 
 pub(crate) mod catch_up;
 pub(crate) mod catch_up_task;

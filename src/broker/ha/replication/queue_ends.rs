@@ -1,10 +1,10 @@
-//! Fetching of queue ends: the max offsets of queues whose messages expired before a replica began to replicate. Pure.
+//! Fetching of queue ends: the max offsets of queues whose messages expired before a replica began to replicate. This
+//! module does no I/O.
 //!
-//! ```text
-//! append to an empty log at a nonzero offset --handler/slave.rs--> refused, queue ends requested --> upstream broker
-//!                       ^                                                                                  |
-//!                       '-- the link reconnects and is accepted <-- saved on disk <-- AdoptQueueEnds <-----'
-//! ```
+//! 1. The leader (the master or DLedger leader) sends data for an empty log at a nonzero offset. `handler/slave.rs`
+//!    refuses it.
+//! 2. The replica requests the queue ends from the leader, and the store saves them on disk.
+//! 3. The replication link reconnects, and the data is accepted.
 //!
 //! Without the queue ends, an idle queue would restart at offset 0 once this broker leads, and consumer groups with
 //! higher offsets would miss its messages. An mqcontainer broker returns all queue ends in one response. A Java master
@@ -126,9 +126,9 @@ impl FetchStage {
 }
 
 impl QueueEndsFetcher {
-    /// Returns whether an empty log may start at `at`. `known_position` is the leader's log position when it reported
-    /// its queue ends. It must not be before `at`, because only the messages from `at` on are replicated with their own
-    /// queue offsets.
+    /// Returns whether an empty log may start at `at`. `known_position` is the commit log offset that the leader had
+    /// reached when it reported its queue ends. If it is before `at`, the messages in between are covered neither by
+    /// that report nor by replication.
     pub(super) fn has_ends_for(
         &self,
         turn: &Turn,
@@ -163,8 +163,8 @@ impl QueueEndsFetcher {
         }
     }
 
-    /// Schedules a fetch at startup. Either an earlier incarnation started the log without the queue ends, or the log's
-    /// oldest files have expired. The two cases cannot be distinguished.
+    /// Schedules a fetch at startup. Either an earlier run of this broker started the log without the queue ends, or
+    /// the log's oldest files have expired. The two cases cannot be distinguished.
     pub(crate) fn mark_missing(&mut self) {
         self.is_needed = true;
     }

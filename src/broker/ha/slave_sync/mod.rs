@@ -1,11 +1,8 @@
 //! Slave metadata sync: topics, consumer groups, consumer offsets and delay offsets, which are not in the commit log
-//! (Java: `SlaveSynchronize`; requests 21, 201, 43 and 45).
+//! (Java: `SlaveSynchronize`; request codes 21, 201, 43 and 45).
 //!
-//! ```text
-//! Upstream (registration, or a local master) --> plan.rs (pure): what to request --> task.rs --> master
-//!                                                  ^------- its response ------------'
-//!                                                  '--> Fetched --mailbox--> handler/slave.rs adopts it
-//! ```
+//! `plan.rs` decides which table to request and when. `task.rs` sends the requests to the master, and passes each
+//! complete table to the broker, where `handler/slave.rs` adopts it.
 //!
 //! An mqcontainer master is watched (`watch.rs`): it holds a request until one of its tables differs from the slave's,
 //! so the slave has a change moments later. A SYNC_MASTER acknowledges a new topic or group only when its slaves have
@@ -16,9 +13,9 @@
 //! and groups are probed with a page of one entry, which carries the table's version, and fetched whole only if the
 //! version has changed. A master older than 5.3 has no paging and always returns everything.
 //!
-//! A promoted slave may therefore lack the changes of a Java master's last second. A missing topic or group returns
-//! with the next send or heartbeat. Missing offsets cause redelivery, but no loss. With an mqcontainer master, this
-//! applies only to the offsets of the last 100 ms.
+//! A promoted slave may therefore lack the changes of a Java master's last second. A missing topic or group is
+//! recreated by the next send or heartbeat. Missing offsets cause redelivery, but no loss. With an mqcontainer master,
+//! this applies only to the offsets of the last 100 ms.
 //!
 //! In a DLedger group, a change of a topic or group is a record in the log (`ha/dledger/handler/metadata.rs`). A member
 //! that has found its leader fetches the tables once, for what is not in the log, and adopts a table only if it
@@ -30,7 +27,7 @@
 //! - A master whose table is older than the slave's deletes nothing.
 //! - Offsets that consumers committed on the slave while the master was down are kept.
 //!
-//! This feature does not know how the commit log is replicated.
+//! This module does not know how the commit log is replicated.
 
 pub mod handler;
 mod plan;

@@ -1,4 +1,7 @@
-//! The schedule of slave metadata sync: which table to request from the master, and when. Pure.
+//! The schedule of slave metadata sync: which table to request from the master, and when. This module does no I/O.
+//!
+//! A watch request is a long poll that an mqcontainer master completes when a table changes (`watch.rs`). Without it,
+//! the tables are polled. Points in time are `Duration`s of the monotonic clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -91,7 +94,7 @@ pub(super) struct SyncPlan {
 #[derive(Debug, Default)]
 struct TableProgress {
     due: Duration,
-    /// When the table was last fetched. `bytes` is the size of those responses.
+    /// When the table was last fetched.
     fetched_at: Duration,
     bytes: usize,
     failures: u32,

@@ -162,8 +162,10 @@ impl SlaveSyncTask {
 }
 
 /// Returns whether the local log matches the master's, and the replication link has been active since the last failed
-/// request. A returning master may have a different disk, so its tables are adopted only if the logs match. For DLedger
-/// members, the terms already guarantee this.
+/// request. `contacts_at_failure` is the link's count of contacts with the master at that failure.
+///
+/// A returning master may have a different disk, so its tables are adopted only if the logs match. For DLedger members,
+/// the terms already guarantee this.
 fn is_log_replicating(log: &LogState, contacts_at_failure: u64) -> bool {
     log.term.is_some() && log.controller_mode.is_none()
         || log.leader_contacts.is_some_and(|contact_count| contact_count > contacts_at_failure)

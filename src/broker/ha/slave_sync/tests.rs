@@ -1,5 +1,8 @@
 //! Tests of the sync plan against a master that responds, changes or fails, and of how a slave adopts the fetched
 //! tables.
+//!
+//! The request codes 21, 201, 43 and 45 fetch the topics, groups, consumer offsets and delay offsets. The response
+//! codes are 0 (SUCCESS), 1 (SYSTEM_ERROR) and 14 (SERVICE_NOT_AVAILABLE).
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! The slave's watch on an mqcontainer master: a long poll that reports which tables have changed since they were
-//! fetched. Pure.
+//! fetched. This module does no I/O.
+//!
+//! A revision is a table's change count. An incarnation is one run of the master, identified by its start time (the
+//! header field `life`).
 
 use std::time::Duration;
 

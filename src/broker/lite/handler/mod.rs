@@ -1,4 +1,8 @@
-//! Connects lite topics to the broker: requests, newly dispatched messages and the work of each turn.
+//! Connects lite topics to the broker: requests, newly dispatched messages and the work of each turn (one batch of
+//! events processed by the broker's actor).
+//!
+//! The *journal* is an internal topic that records deletions and evictions (`journal.rs`). A *lease* is a delivered
+//! batch of messages that is not fully acknowledged (`inflight.rs`).
 
 pub(crate) mod admin;
 
@@ -143,9 +147,10 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     if !core.ha.is_delivering(&core.turn) {
         return;
     }
-    // A consumer offset beyond a new message comes from an expired queue or from a longer commit log, and is moved
-    // back. A new leader also dispatches messages of earlier epochs, which groups may already have consumed. For those
-    // messages, only offsets beyond the end of the queue are moved back.
+    // A consumer offset that is higher than the offset of a new message is left over from an expired queue or from a
+    // commit log that was truncated, so it is moved back. The exception is a message of an earlier epoch that a new
+    // master dispatches late: groups may already have consumed it, so only offsets beyond the end of the queue are
+    // moved back.
     let epoch = core.ha.log.epoch_log.epochs().newest();
     let is_inherited = epoch.is_some_and(|epoch| arrival.physical < epoch.start);
     let limit =

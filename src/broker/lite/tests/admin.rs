@@ -1,4 +1,8 @@
 //! Tests of offset resets, offset cloning and group deletion.
+//!
+//! Each letter is a lite topic: `send(_, "ab")` sends one message to `a` and one to `b`, and `a1` is the message at
+//! offset 1 of `a`. `one` and `two` are client IDs. A reset to time -1 skips to the end. Response codes: 0 is SUCCESS
+//! and 29 is INVALID_PARAMETER.
 
 use super::*;
 

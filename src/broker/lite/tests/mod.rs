@@ -1,4 +1,10 @@
 //! Tests of lite topics, using a broker core on a real store.
+//!
+//! Each letter is a lite topic: `send(_, "ab")` sends one message to `a` and one to `b`. `a1` is the message at offset
+//! 1 of `a`, and each `+` after it marks one earlier delivery. `one`, `two` and `three` are client IDs.
+//!
+//! Response codes: 0 is SUCCESS, 26 SUBSCRIPTION_GROUP_NOT_EXIST, 29 INVALID_PARAMETER, 208 NO_MESSAGE and 604
+//! ILLEGAL_OPERATION. 2017 and 2018 mean that the quota of lite topics or of subscriptions is exceeded.
 
 mod admin;
 mod ownership;

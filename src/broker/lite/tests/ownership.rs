@@ -1,4 +1,9 @@
-//! Tests of the ownership of deliveries and lite topics: ordering, late acks and evictions.
+//! Tests of the ownership of deliveries and lite topics: ordering, late acks and evictions (a client of an exclusive
+//! group loses a lite topic to another client).
+//!
+//! Each letter is a lite topic: `send(_, "aa")` sends two messages to `a`. `a1` is the message at offset 1 of `a`, and
+//! each `+` after it marks one earlier delivery. `one` and `two` are client IDs. Response codes: 0 is SUCCESS and 208
+//! is NO_MESSAGE, which rejects a stale receipt handle.
 
 use super::*;
 

@@ -1,4 +1,8 @@
-//! Tests of lite topic deletion on a master and its slave.
+//! Tests of lite topic deletion on a master and its slave. The master records deletions in the journal, an internal
+//! topic that the slave replicates.
+//!
+//! Each letter is a lite topic: `send(_, "aab")` sends two messages to `a` and one to `b`, and `a1` is the message at
+//! offset 1 of `a`. `one` is a client ID.
 
 use super::*;
 

@@ -1,5 +1,6 @@
-//! Handlers of the consumer group admin requests, codes 200, 201, 207, 225, 308, 314, 352 and 353 (Java:
-//! `AdminBrokerProcessor`, `SubscriptionGroupManager`).
+//! Handlers of the consumer group admin requests (Java: `AdminBrokerProcessor`, `SubscriptionGroupManager`).
+//!
+//! A handler that changes a group returns a `GatedResponse`, which is held back until the change is durable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,7 +86,8 @@ pub(crate) fn delete_group(
 ) -> Result<GatedResponse, Error> {
     let header = DeleteGroupRequest::decode(&command.ext)?;
     let (group, now) = (header.group_name, core.turn.time.wall);
-    // As in Java, a lite group always loses its offsets: it has many queues, whose offsets could not be found later.
+    // As in Java, a lite group (one bound to a parent topic by `lite.bind.topic`) always loses its offsets: it has many
+    // queues, whose offsets could not be found later.
     let is_lite =
         core.metadata.groups.get(group).is_some_and(|(_, config)| config.attributes.contains_key("lite.bind.topic"));
     lite::handler::admin::delete_group(core, group, actions);

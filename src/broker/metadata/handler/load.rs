@@ -1,16 +1,17 @@
-//! Loading of the metadata files in `config` at startup, and recovery of lost ones (Java: `ConfigManager.load`).
+//! Loading of the metadata files in the `config` directory at startup, and recovery of lost ones (Java:
+//! `ConfigManager.load`).
 //!
-//! ```text
-//! file valid              --> use it
-//! file lost, .bak valid   --> use .bak, and add what the store shows to be missing
-//! both lost               --> rebuild topics from consume queues, groups from consumer offsets and retry topics;
-//!                             offsets start over
-//! corrupt, no valid .bak  --> refuse to start, so that an operator can repair it; also for an empty offsets file
-//! two offsets files       --> use the newer one (the file name depends on `enableLmq`)
-//! ```
+//! A file is valid if it contains the expected table, even an empty one.
 //!
-//! A file is valid if it contains the expected table, even an empty one. Every other file is named in a warning, unless
-//! the store has never been used.
+//! - A valid file is used as it is.
+//! - Otherwise a valid `.bak` file is used, and whatever the store shows to be missing from it is added.
+//! - If both are missing or empty, topics are rebuilt from the consume queues, and groups from the consumer offsets and
+//!   retry topics. Offsets start over.
+//! - If a file is corrupt and has no valid `.bak` file, the broker refuses to start, so that an operator can repair it.
+//!   An empty consumer offsets file counts as corrupt.
+//! - The name of the consumer offsets file depends on `enableLmq`. If files of both names exist, the newer one is used.
+//!
+//! A warning names each file that is not valid, unless the store has never been used.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -285,7 +286,8 @@ mod tests {
     use super::*;
     use crate::env::SystemDisk;
 
-    /// Loads `files` and asserts the loaded content and the reported problem, or else the startup error.
+    /// Loads `file` from a directory that holds `files`, given as (name, content). `expected` is either the loaded
+    /// content and a part of the text `problem: fallback file`, or a part of the startup error.
     fn check(file: ConfigFile, files: &[(&str, &str)], expected: Result<(&str, &str), &str>) {
         let dir = tempfile::tempdir().unwrap();
         for (name, content) in files {

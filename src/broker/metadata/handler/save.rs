@@ -24,8 +24,8 @@ impl Core {
             let content = self.consumption.offsets.begin_persist();
             actions.push(Action::Persist { file, content });
         }
-        // While retention copies delayed messages forward, save their offsets without delay, because after a crash only
-        // the newest copies are recognised (`scheduled/delay/copies.rs`).
+        // While retention re-appends delayed messages from expiring commit log files, save the delay offsets at once.
+        // After a crash, only the newest of those copies are recognized (`scheduled/delay/copies.rs`).
         let is_copying = self.turn.view.expiring_before().is_some();
         let interval_millis = if is_copying { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
         let due = self.schedule.delays.is_dirty() && is_due(now, self.responses.files.delays_saved_at, interval_millis);

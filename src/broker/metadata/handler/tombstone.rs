@@ -1,8 +1,8 @@
-//! Topic tombstones. Deleting a topic appends a tombstone, which cancels the topic's timers, delayed messages and open
-//! transactions (`store/consume_queue/tombstones.rs`).
+//! Topic tombstones. Deleting a topic appends a tombstone record to the commit log, which cancels the topic's timers,
+//! delayed messages and open transactions (`store/consume_queue/tombstones.rs`).
 //!
-//! A DLedger leader appends it together with the change of the table (`broker/ha/dledger/handler/metadata.rs`). Any
-//! other master appends it here. The response waits until it is on disk and replicated
+//! A DLedger leader appends it together with the change of the topic table (`broker/ha/dledger/handler/metadata.rs`).
+//! Any other master appends it here. The response waits until the tombstone is on disk and replicated
 //! (`broker/pop/admin_responses.rs`).
 
 use std::sync::Arc;

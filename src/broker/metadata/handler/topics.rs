@@ -1,5 +1,7 @@
-//! Handlers of the topic admin requests, codes 17, 18, 21, 215, 300, 305, 343, 345 and 351 (Java:
-//! `AdminBrokerProcessor`, `TopicConfigManager`).
+//! Handlers of the topic admin requests (Java: `AdminBrokerProcessor`, `TopicConfigManager`).
+//!
+//! A handler that changes a topic returns a `GatedResponse`, which is held back until the change is durable. A
+//! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`).
 
 use std::sync::Arc;
 
@@ -41,8 +43,8 @@ use crate::broker::requests::body::decode_body;
 /// Maximum number of queues per topic. Java accepts any number, but many requests loop over all queues.
 pub const QUEUES_MAX: i32 = 65_536;
 
-/// Maximum number of topics or groups per page of requests 21 and 201 (Java: `splitMetadataSize`). A response must fit
-/// into one frame.
+/// Maximum number of topics or groups per page of GET_ALL_TOPIC_CONFIG and GET_ALL_SUBSCRIPTIONGROUP_CONFIG (Java:
+/// `splitMetadataSize`). A response must fit into one frame.
 pub(super) const PAGE_SIZE_MAX: usize = 2_000;
 
 impl Core {

@@ -1,4 +1,5 @@
-//! Counters per topic and per topic-group pair.
+//! Counters per topic and per topic-group pair. A "put" is one write of a message or of a batch of messages. A "series"
+//! is an exported Prometheus time series.
 
 use super::series::Series;
 
@@ -7,13 +8,13 @@ use super::series::Series;
 pub enum MessageKind {
     /// A message of none of the other kinds.
     Normal,
-    /// With a sharding key.
+    /// An ordered message, which has a sharding key.
     Fifo,
-    /// With a delay.
+    /// A delayed or timer message.
     Delay,
     /// A half message.
     Transaction,
-    /// With a priority.
+    /// A message with a priority.
     Priority,
 }
 
@@ -41,7 +42,7 @@ pub const SIZE_BOUNDS: [u64; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20
 /// Mean message sizes of puts, one count per put.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SizeHistogram {
-    /// Puts in each bucket of [`SIZE_BOUNDS`] and above, not cumulated.
+    /// Number of puts in each bucket of [`SIZE_BOUNDS`] and in the overflow bucket. Not cumulative.
     pub buckets: [u64; SIZE_BOUNDS.len() + 1],
     /// Sum of the sizes in bytes.
     pub sum: u64,
@@ -65,9 +66,9 @@ impl SizeHistogram {
 pub struct KindCounts {
     /// Messages stored.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size of those messages in bytes.
     pub bytes: u64,
-    /// Their sizes.
+    /// Histogram of their sizes.
     pub sizes: SizeHistogram,
 }
 
@@ -108,7 +109,7 @@ impl TopicStats {
 pub struct GroupTotals {
     /// Messages delivered.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size of the delivered messages in bytes.
     pub bytes: u64,
     /// Messages that consumers sent back.
     pub sent_back: u64,

@@ -1,5 +1,8 @@
-//! Counts per topic and group over Java's three windows (Java: `BrokerStatsManager`, `StatsItem`), and the broker's
-//! totals for `brokerStatus` (Java: `StoreStatsService`).
+//! Counts per topic and group over the last minute, hour and day (Java: `BrokerStatsManager`, `StatsItem`), and the
+//! broker's totals for `brokerStatus` (Java: `StoreStatsService`).
+//!
+//! A key is a topic or a topic-group pair. Every key has windowed counters, but only a limited number of keys get a
+//! "slot", that is, their own series in the exported Prometheus metrics. The other keys share one set of series.
 //!
 //! The windows of a key are dropped after two days without activity, and all its counts when its topic or group is
 //! deleted, so short-lived keys do not leak memory. A total never decreases while its key exists, and neither does the
@@ -22,7 +25,7 @@ use crate::broker::offsets::TopicGroup;
 pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, SizeHistogram, TopicStats};
 use series::{DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, Series};
 
-/// Names of the series that `mqadmin statsAll` and the dashboard request (Java: `Stats`).
+/// Names of the counters that `mqadmin statsAll` and the dashboard request (Java: `Stats`).
 pub mod name {
     /// Messages stored per topic.
     pub const TOPIC_PUT_NUMS: &str = "TOPIC_PUT_NUMS";
@@ -66,11 +69,11 @@ pub const PUT_MILLIS_BOUNDS: [i64; 12] = [0, 10, 50, 100, 200, 500, 1_000, 2_000
 /// Histogram of put latency: the batch's write to the page cache, plus the fsync if the producer waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PutLatency {
-    /// Puts in each bucket of [`PUT_MILLIS_BOUNDS`] and above, not cumulated.
+    /// Number of puts in each bucket of [`PUT_MILLIS_BOUNDS`] and in the overflow bucket. Not cumulative.
     pub buckets: [u64; PUT_MILLIS_BOUNDS.len() + 1],
     /// Sum in milliseconds.
     pub sum_millis: u64,
-    /// The longest in milliseconds.
+    /// Latency of the slowest put in milliseconds.
     pub max_millis: i64,
 }
 
@@ -165,13 +168,13 @@ pub struct Totals {
 /// Totals at midnight (`msgPutTotalYesterdayMorning` and similar values).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DailyTotals {
-    /// Messages stored before yesterday's midnight.
+    /// Messages stored before the start of yesterday.
     pub put_yesterday: u64,
-    /// Messages stored before today's midnight.
+    /// Messages stored before the start of today.
     pub put_today: u64,
-    /// Messages delivered before yesterday's midnight.
+    /// Messages delivered before the start of yesterday.
     pub delivered_yesterday: u64,
-    /// Messages delivered before today's midnight.
+    /// Messages delivered before the start of today.
     pub delivered_today: u64,
     day: i64,
 }
@@ -319,7 +322,7 @@ impl Stats {
         self.groups.range((after.map_or(Unbounded, Excluded), Unbounded))
     }
 
-    /// Finds a series by its Java name and key. Returns `None` if the name is unsupported or nothing was counted for
+    /// Finds a counter by its Java name and key. Returns `None` if the name is unsupported or nothing was counted for
     /// the key.
     #[must_use]
     pub fn find(&self, series: &str, key: &str) -> Option<&Series> {

@@ -57,8 +57,8 @@ pub struct Series {
     value: u64,
     times: u64,
     last_updated: Moment,
-    /// Boxed so that a topic's counters, which every send updates, stay close together in memory. `None` until a used
-    /// series is first sampled.
+    /// Boxed so that a topic's counters, which every send updates, stay close together in memory. `None` until the
+    /// counter has been used and then sampled.
     windows: Option<Box<Windows>>,
 }
 
@@ -93,7 +93,7 @@ impl Series {
         self.last_updated
     }
 
-    /// The three windows.
+    /// Returns the sum, rate and average of the minute, hour and day windows.
     #[must_use]
     pub fn read(&self) -> BrokerStatsData {
         let Some(windows) = &self.windows else { return BrokerStatsData::default() };

@@ -21,7 +21,8 @@ const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 /// Registers a request whose response must pass through [`hold_response`].
 ///
 /// # Errors
-/// [`Error::Busy`] at a master that cannot end leases now, because it is in the pre-online phase or is fenced.
+/// [`Error::Busy`] at a master that cannot cancel in-flight messages now, because it is in the pre-online phase or is
+/// fenced.
 pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
     if !core.ha.is_delivering(&core.turn) {
         if !core.turn.is_slave()
@@ -61,7 +62,8 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
     None
 }
 
-/// Releases the held responses whose records are in the commit log. Runs at the end of a turn, after its last append.
+/// Releases the held responses whose records are in the commit log. Runs at the end of a turn (one batch of events in
+/// the broker's actor), after its last append.
 pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
         let has_offsets = !core.consumption.offsets.has_unlogged() || core.ha.next_offsets_record_at > held.since;

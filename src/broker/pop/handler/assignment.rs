@@ -205,7 +205,9 @@ mod tests {
     use crate::broker::testing::{Bench, command};
     use crate::protocol::codes::request;
 
-    /// Returns the queues assigned to each of `members` consumers, out of five queues on two brokers.
+    /// Returns the queues assigned to each of `members` consumers, out of five queues on brokers `a` and `b`. `a2b0`
+    /// means queue 2 of `a` and queue 0 of `b`, and queue -1 means all queues of a broker. Without `share_queue_num`
+    /// the consumers are in pull mode.
     fn assignments(members: u64, strategy: &str, share_queue_num: Option<i32>) -> Vec<String> {
         let mut bench = Bench::new();
         bench.create_topic("t");

@@ -1,5 +1,9 @@
 //! The interface between POP and the rest of the broker. The broker's role decides whether the POP service runs, and
 //! POP responses wait for durability like all others.
+//!
+//! A *turn* is one batch of events processed by the broker's actor, and a *scan* is a store read that runs outside it.
+//! The service's `journal` collects the revive records and responses of a turn. Each start of the service is a new
+//! *run* with its own id.
 
 pub(crate) mod admin;
 pub mod assignment;
@@ -143,8 +147,8 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
 /// Returns the lowest commit log offset that retention must keep for in-flight messages.
 pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
     let Some(service) = core.pop.service.as_ref().filter(|service| service.is_loaded) else {
-        // A slave that follows a master pins nothing, because the master copies the needed messages forward. Any other
-        // broker may serve consumers next, and does not know yet which messages it needs.
+        // A slave that follows a master holds back no files, because the master copies the needed messages to the end
+        // of the log. Any other broker may serve consumers next, and does not know yet which messages it needs.
         let may_serve = core.ha.is_delivering(&core.turn) || core.ha.links.following.is_none();
         let has_unread = || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);
         return (may_serve && has_unread()).then_some(PhysicalOffset(0));

@@ -1,4 +1,5 @@
-//! Checkpoints and leases, the data types that describe in-flight messages.
+//! The data types that describe in-flight POP messages. A *lease* is one message that was delivered and is not
+//! acknowledged yet. A *checkpoint* groups the leases that share an invisible time.
 
 use std::sync::Arc;
 
@@ -37,8 +38,8 @@ pub struct Lease {
     pub physical_offset: PhysicalOffset,
     /// A position in the revive topic from which a replay finds this lease, or `None` if no record of it is written.
     pub revive_position: Option<RevivePosition>,
-    /// The offset of the message's copy in the topic of kept messages. The copy is made when retention is about to
-    /// delete the original's file.
+    /// The offset of the message's copy in the internal topic `POP_KEPT`. The copy is made when retention is about to
+    /// delete the original's commit log file.
     pub kept_offset: Option<QueueOffset>,
 }
 
@@ -100,8 +101,8 @@ pub struct Checkpoint {
     pub is_ack_deferred: bool,
     /// `attemptId` of the pop.
     pub attempt_id: Option<Arc<str>>,
-    /// For a checkpoint replayed from the revive topic, the time until which a Java broker's acks for it may still be
-    /// in timers.
+    /// For a checkpoint replayed from the revive topic, the time by which all acks for it are due. A Java broker sends
+    /// acks as timer messages, so they may arrive until then.
     pub acks_due_by: Option<Millis>,
     /// Whether the committed offset must stay before these messages, because they are ordered or the checkpoint is not
     /// in the commit log.
@@ -124,8 +125,8 @@ impl Checkpoint {
         }
     }
 
-    /// Marks the checkpoint's ack as deferred. It then no longer blocks its queue, and its message is redelivered if an
-    /// earlier one is.
+    /// Marks the checkpoint's ordered message as acknowledged ahead of an earlier one. The message then no longer
+    /// blocks its queue, but it is redelivered if the earlier one is.
     #[must_use]
     pub fn with_deferred_ack(self) -> Checkpoint {
         Checkpoint { is_ack_deferred: true, phase: Phase::Visible, ..self }

@@ -1,16 +1,19 @@
 //! In-flight messages: popped and not yet acknowledged (Java: `PopCheckPoint`). This module does no I/O.
 //!
+//! A *lease* is one in-flight message. A *checkpoint* groups the leases that expire together. A *cursor* holds a
+//! group's leases in one queue and the next offset to pop.
+//!
 //! ```text
-//! Cursor of a group in a queue:   0  1  2  3  4  5  6  7  8          a lease: one message in flight
-//!                                    |     |  |        ^ next
-//! Checkpoints (expire as a unit):   [1]   [3  4]
+//! Queue offsets:   0  1  2  3  4  5  6  7  8
+//! Leases:             |     |  |        ^ the cursor's next offset
+//! Checkpoints:       [1]   [3  4]
 //!
 //! Invisible --invisible time ends--> Expired --copied to the retry topic--> removed
 //!    |                                  '--ordered, or the copy fails--> Visible --popped again--> new checkpoint
 //!    '--acknowledged--> removed
 //! ```
 //!
-//! Replaying the revive topic (`records.rs`) from any offset before the oldest checkpoint rebuilds the table.
+//! Replaying the revive topic (`records.rs`) from any offset before the oldest checkpoint rebuilds the `LeaseTable`.
 //!
 //! Invariants:
 //! - A message has at most one lease, and no checkpoint is empty.

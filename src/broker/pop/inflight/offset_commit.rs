@@ -1,12 +1,14 @@
-//! Commit rounds, which turn the cursors of POP groups into committed consumer offsets.
+//! Commit rounds, which turn the cursors of POP groups into committed consumer offsets. A *cursor* holds a group's next
+//! offset to pop in one queue, and its *leases*, one per in-flight message.
 //!
 //! The offset table is saved and replicated independently, possibly ahead of the commit log. If an offset passed a
 //! message whose checkpoint is then lost in a crash, the message would be lost too. Offsets are therefore committed in
 //! rounds:
 //!
-//! ```text
-//! note the cursors that moved -> append their records -> the log is durable up to its end -> commit the noted offsets
-//! ```
+//! 1. Note the offsets of the cursors that moved.
+//! 2. Append their checkpoints and acks to the commit log.
+//! 3. Wait until the commit log is durable up to that point.
+//! 4. Commit the noted offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +50,8 @@ impl OffsetCommits {
         }
     }
 
-    /// Notes that the message at `physical` was copied. The original is needed until the copy is durable.
+    /// Notes that the message at commit log offset `physical` was copied to a retry topic or to `POP_KEPT`. The
+    /// original is needed until the copy is durable.
     pub fn on_message_copied(&mut self, cursor: &mut Cursor, physical: PhysicalOffset) {
         cursor.durable_in_round = self.rounds_started + 1;
         self.oldest_copied = Some(self.oldest_copied.map_or(physical, |from| from.min(physical)));

@@ -1,4 +1,5 @@
-//! Checkpoints and acks as records of the revive topic (Java: `PopMessageProcessor.buildCkMsg`, `PopReviveService`).
+//! Checkpoints and acks as records of the revive topic (Java: `PopMessageProcessor.buildCkMsg`, `PopReviveService`). A
+//! *lease* is one in-flight message of a checkpoint.
 //!
 //! Java sends each record through a timer, so that it arrives when the invisible time ends. mqcontainer appends it to
 //! the topic at once. That halves the writes, and a broker that takes over knows which messages are in flight.

@@ -1,4 +1,7 @@
 //! The table of a broker's checkpoints, indexed by message, expiry time, position in the revive topic and attempt id.
+//!
+//! A *lease* is one in-flight message, and a *checkpoint* groups the leases that expire together. A lease is *pinned*
+//! if the committed offset must not pass it. *Commit rounds* are described in `offset_commit.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,7 +49,7 @@ impl Cursor {
         self.pinned.iter().copied()
     }
 
-    /// Whether an ordered pop has to wait.
+    /// Returns whether an ordered pop has to wait, because ordered messages of this queue are still invisible.
     #[must_use]
     pub fn is_blocked(&self) -> bool {
         self.blocking_leases > 0

@@ -1,4 +1,8 @@
-//! Admin operations while messages are in flight or wait for their next attempt.
+//! Tests of admin operations while messages are in flight or wait for their next attempt.
+//!
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery: `a''` is the third delivery of
+//! `a`. A reset to time -1 skips to the end. The flag of `restart_keeping_offsets` says whether the saved consumer
+//! offsets survive. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 
 use super::*;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
@@ -60,7 +64,8 @@ pub(super) fn send_back(bench: &mut Bench, group: &str, (topic, queue): (&str, i
     call_ok(bench, request::CONSUMER_SEND_MSG_BACK, &fields);
 }
 
-/// Returns a broker at which group `g` has one retry in flight, one retry waiting, and one first delivery in flight.
+/// Returns a broker at which group `g` has one retry in flight (body `retried`), one retry waiting (`waits`), and one
+/// first delivery in flight (`hidden`).
 fn with_pending_work(config_lines: &str) -> Bench {
     let mut bench = broker(config_lines, &["retried", "waits"]);
     pop(&mut bench, &[]);
@@ -102,7 +107,8 @@ fn a_group_that_becomes_ordered_gets_its_waiting_retries_first() {
 fn skipping_discards_retries_and_a_backward_reset_keeps_them() {
     let second = crate::broker::testing::START.0 + 1;
     let now = second + INVISIBLE_MILLIS;
-    // A backward reset to `second` replays queue 1 and leaves queue 0 at its max offset.
+    // `between_sends` is after the sends to queue 0 and before the send to queue 1. A backward reset to it replays
+    // queue 1 and leaves queue 0 at its max offset.
     let rewinds = [(0, "hidden retried retried'' waits waits''"), (second, "hidden retried'' waits''")];
     for (time, expected) in [(-1, ""), (now, "")].into_iter().chain(rewinds) {
         for (config_lines, restarts) in [("", false), ("", true), ("enableRetryTopicV2 = true", true)] {

@@ -1,4 +1,11 @@
 //! POP tests, which run a consumer of group `g` against a broker's `Machine`. The topic `t` has two queues.
+//!
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery: `a''` is the third delivery of
+//! `a`.
+//!
+//! Response codes: 0 is SUCCESS, 1 SYSTEM_ERROR, 13 MESSAGE_ILLEGAL, 14 SERVICE_NOT_AVAILABLE, 17 TOPIC_NOT_EXIST, 19
+//! PULL_NOT_FOUND, 23 SUBSCRIPTION_PARSE_FAILED, 29 INVALID_PARAMETER, 208 NO_MESSAGE, 209 POLLING_FULL and 210
+//! POLLING_TIMEOUT.
 
 mod admin;
 mod long_poll;
@@ -35,7 +42,7 @@ struct ReceivedMessage {
     handle: String,
 }
 
-/// A broker with these messages in queue 0.
+/// Creates a broker whose topic `t` has messages with these bodies in queue 0.
 fn broker(config_lines: &str, bodies: &[&str]) -> Bench {
     let mut bench = Bench::with(config_lines);
     bench.create_topic("t");
@@ -82,7 +89,7 @@ fn messages(response: &Command) -> Vec<ReceivedMessage> {
     popped.collect()
 }
 
-/// Bodies, each with a `'` for every earlier attempt.
+/// Joins the message bodies with spaces. Each body is followed by one `'` per earlier delivery.
 fn summary(popped: &[ReceivedMessage]) -> String {
     popped
         .iter()
@@ -91,7 +98,7 @@ fn summary(popped: &[ReceivedMessage]) -> String {
         .join(" ")
 }
 
-/// Returns the summary of the messages that a poll received, or `None` while it is still waiting.
+/// Returns the bodies that a poll received, with one `'` per earlier delivery, or `None` while it is still waiting.
 fn poll_result(bench: &mut Bench, id: RequestId) -> Option<String> {
     bench.answer(id).map(|response| summary(&messages(&response)))
 }
@@ -132,7 +139,7 @@ fn committed(bench: &Bench) -> Option<i64> {
     bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0)
 }
 
-/// Checkpoints and acks that the metrics count for the group.
+/// Returns the numbers of checkpoints and of acks that the metrics count for the group.
 fn checkpoint_and_ack_counts(bench: &mut Bench) -> (u64, u64) {
     let totals = bench.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
     (totals.checkpoints, totals.acks)
@@ -155,7 +162,7 @@ fn restart(bench: &mut Bench, has_offsets: bool) {
     bench.pass(1);
 }
 
-/// Restarts the broker like `restart`, but does not run its first turn.
+/// Restarts the broker like `restart_keeping_offsets`, but does not let it process its first batch of events (turn).
 fn restart_without_turn(bench: &mut Bench, has_offsets: bool) {
     let core = &bench.machine.core;
     let loaded = LoadedMetadata {

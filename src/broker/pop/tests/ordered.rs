@@ -59,7 +59,12 @@ fn the_last_ack_commits_past_filtered_out_messages() {
 const ORDERED_ALL: &[(&str, &str)] = &[("order", "true")];
 const ORDERED_ONE: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "1")];
 
-/// Returns a broker that has delivered `a b c` but not `d`, with `b` and `c` acknowledged.
+/// Returns a broker that has delivered `a b c` but not `d`, with `b` and `c` acknowledged. Their acks are *deferred*:
+/// they take effect only once `a`, the *head* of the queue, is acknowledged. In `consumerOrderInfo.json` they appear as
+/// the bit mask `"cm":6`.
+///
+/// In the expected results of this file, each apostrophe marks one earlier delivery. Response code 208 is NO_MESSAGE,
+/// which rejects a stale receipt handle.
 fn with_unacked_head() -> (Bench, Vec<ReceivedMessage>) {
     let mut bench = broker("", &["a", "b", "c"]);
     let popped = pop(&mut bench, ORDERED_ALL);

@@ -1,4 +1,6 @@
-//! Derived retry topic names that are ambiguous or too long.
+//! Tests of derived retry topic names that are ambiguous or too long.
+//!
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery.
 
 use super::admin::{RETRY_DELAY_MILLIS, call_ok, delete_group, delete_topic, pull, send_back};
 use super::*;
@@ -10,7 +12,8 @@ fn pop_as(bench: &mut Bench, group: &str, topic: &str) -> String {
     summary(&pop(bench, &[("consumerGroup", group), ("topic", topic)]))
 }
 
-/// Three groups have one retry each in the same topic.
+/// Returns a broker at which three groups have one retry each in `%RETRY%a_b_d`: group `a` pops topic `b_d`, group
+/// `a_b` pops topic `d`, and group `a_b_d` pulls topic `t`. Each message's body is the name of its topic.
 fn with_shared_retry_topic() -> Bench {
     let mut bench = broker("", &[]);
     for (group, topic) in [("a", "b_d"), ("a_b", "d")] {

@@ -9,7 +9,11 @@ use crate::config::Role;
 use crate::protocol::codes::own;
 use crate::protocol::ids::{BrokerId, QueueOffset};
 
-/// Turns the broker into a slave that keeps its commit log. `members` lists the online broker ids; 0 is the master.
+/// Turns the broker into a slave that keeps its commit log. `members` lists the online broker ids; 0 is the master, and
+/// without it the slave may act as master. A slave that does not act as master rejects pops with code 14
+/// (SERVICE_NOT_AVAILABLE).
+///
+/// In the expected results of this file, each apostrophe marks one earlier delivery.
 fn become_slave(bench: &mut Bench, members: &[i64]) {
     bench.machine.core.turn.set_role(Role::Slave, BrokerId(1));
     bench.event(Event::MembersUpdated(Members(

@@ -1,4 +1,8 @@
-//! Tests of checkpoints that are also sent through a timer (as a "twin"), and of receipt handles from before a restart.
+//! Tests of checkpoints that are also sent through a timer, for Java brokers, and of receipt handles from before a
+//! restart.
+//!
+//! In expected results, each apostrophe marks one earlier delivery. Response code 208 is NO_MESSAGE, which rejects a
+//! stale receipt handle.
 
 use super::*;
 use crate::broker::testing::send_fields;

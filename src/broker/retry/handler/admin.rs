@@ -8,11 +8,14 @@
 //! delete a group and offsets   deleted with their retry topics     discarded
 //! ```
 //!
+//! *Discarded* retries stay in the store, but an attribute of the retry topic (a *discard*) makes reads filter them out
+//! (`filter/retry.rs`).
+//!
 //! `offsets/reset_plan.rs` distinguishes a skip from a backward reset. A retry does not record its original offset, so
 //! a backward reset also keeps the retries of the messages that it replays, as in Java.
 //!
 //! A retry topic that another group may also use is never deleted implicitly. The retries of the affected group are
-//! discarded instead (`filter/retry.rs`).
+//! discarded instead.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -162,7 +165,8 @@ impl<'a> RetryTopics<'a> {
         all.filter(|owner| is_wanted(*owner)).map(to_topic_group).collect()
     }
 
-    /// Returns the retry topics that only these pairs use, and discards their retries in the others.
+    /// Returns the retry topics that only these pairs of topic and group use, for the caller to delete. In shared retry
+    /// topics, discards the pairs' retries instead.
     fn remove_pop_retries(&mut self, topic_groups: &BTreeSet<TopicGroup>) -> Vec<Arc<str>> {
         let mut unused = Vec::new();
         for topic_group in topic_groups {

@@ -6,9 +6,9 @@
 //! timeout, or no response in time, would send the message back again and receive it twice. Only a DLedger group waits
 //! for replication, because it could still lose the message.
 //!
-//! A broker that is being drained rejects retries, which clients then send to another broker. It does store dead
-//! letters: an ordered consumer cannot advance past a message until its dead letter is stored, so the broker would
-//! never become empty.
+//! A broker that is being drained (its write permission was removed) rejects retries, which clients then send to
+//! another broker. It does store dead letters: an ordered consumer cannot advance past a message until its dead letter
+//! is stored, so the broker would never become empty.
 
 use std::sync::Arc;
 

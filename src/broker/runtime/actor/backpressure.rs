@@ -1,9 +1,10 @@
-//! Backpressure for POP responses. Their messages count against `outbound_bytes` from before the read until they are
-//! written to the socket.
+//! Backpressure for POP responses. Their messages count against the `outbound_bytes` limit from before the read until
+//! they are written to the socket.
 //!
-//! ```text
-//! permit: a reader may read --> charge: until the turn ends --> charge: while the response awaits durability --> outbox
-//! ```
+//! Before a scan (a store read for POP) starts, it takes a permit from each receiving connection. After the read, the
+//! permit becomes a charge for the bytes actually read. That charge lasts until the end of the turn (the actor's
+//! current batch of inputs). A response that must wait for durability has a charge of its own until it is queued on its
+//! connection.
 
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ use crate::remoting::{Connection, ConnectionId, OutboundCharge, ReadPermit, Repl
 pub(super) struct Backpressure {
     /// Connections on which a task is waiting for outbound capacity.
     congested: HashSet<ConnectionId>,
-    /// Permits of connections whose congestion cleared in this turn. They are kept for the next scan, or pulls could
-    /// always take the capacity first.
+    /// Permits of connections whose congestion cleared in this turn. They are reserved for the next scan, because
+    /// otherwise pulls could always take the capacity first.
     permits: HashMap<ConnectionId, ReadPermit>,
     /// Charges for the messages that this turn puts into responses.
     turn_charges: Vec<OutboundCharge>,

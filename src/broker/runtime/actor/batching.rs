@@ -1,9 +1,10 @@
-//! The heuristic that decides whether the actor yields before a turn to get a larger batch.
+//! The heuristic that decides whether the broker's actor yields before it handles a batch of requests, so that the
+//! batch grows.
 //!
-//! The runtime runs a newly woken task ahead of tasks that are already queued. If sixteen connections receive requests
-//! together, the first one's task wakes the actor, the actor stores one message, and so on: one write per message. So
-//! when many connections have been active and tasks are queued, the actor lets them run first. Otherwise it does not,
-//! because yielding wakes an idle thread, which costs more than it gains.
+//! The async runtime runs a newly woken task ahead of tasks that are already queued. If sixteen connections receive
+//! requests together, the first one's task wakes the actor, the actor stores one message, and so on: one write per
+//! message. So when many connections have been active and tasks are queued, the actor lets them run first. Otherwise it
+//! does not, because yielding wakes an idle thread, which costs more than it gains.
 
 use crate::remoting::ConnectionId;
 

@@ -42,7 +42,8 @@ impl ActorHost {
         self.call_member(address, command, UPSTREAM_TIMEOUT_MILLIS, then);
     }
 
-    /// Queues a message for the task that forwards messages to other masters.
+    /// Queues a message for the task that forwards messages to other masters (Java: `EscapeBridge`). `queues` is the
+    /// number of write queues of its topic.
     pub(super) fn escape(&self, message: NewMessage, queues: i32, then: AfterEscape) {
         let (done, stored) = oneshot::channel();
         let refused = self.resources.escapes.try_send(EscapeRequest { message, queues, done }).err();
@@ -60,8 +61,9 @@ impl ActorHost {
     }
 }
 
-/// Returns whether to reset the client's connection state after a failed call. Controller mode schedules its own
-/// retries, and the client's reconnect backoff of several seconds would stall producers for as long.
+/// Returns whether to reset the client's connection state after a failed call. Only calls in Controller mode do so.
+/// They are retried on their own schedule, and the client's reconnect backoff of several seconds would delay the retry
+/// and stall producers for that long.
 fn should_reset_connection(then: &AfterCall, error: &CallError) -> bool {
     let AfterCall::ControllerMode(request) = then else { return false };
     match error {

@@ -16,8 +16,8 @@ use crate::remoting::ConnectionId;
 /// The timeout for a request to a client (Java: 10 s for request codes 307, 309 and 326).
 const CLIENT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The timeout for querying all clients for their consumer status (code 223). It is below the 5 s that Java's admin
-/// tools wait, so that one silent client does not cost the responses of the others.
+/// The timeout for querying all clients for their consumer status. It is below the 5 s that Java's admin tools wait, so
+/// that the tool still gets the other clients' responses if one client is silent.
 const ALL_RESPONSES_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl ActorHost {

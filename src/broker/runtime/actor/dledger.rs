@@ -1,5 +1,8 @@
 //! The actor's I/O for a DLedger member: sending Raft messages, saving Raft state, and switching the leader to
 //! replicate from.
+//!
+//! An `Envelope` is a Raft message with its group, sender and recipient. The upstream is the broker that this one
+//! replicates from, here the leader.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,7 +19,7 @@ use crate::raft::{self, HardState};
 use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
-/// The maximum number of Raft events received for one turn.
+/// The maximum number of Raft events that the actor handles in one batch.
 pub(super) const ENVELOPES_MAX: usize = 64;
 
 /// In-process replication links to the members of the same group that run in this container.

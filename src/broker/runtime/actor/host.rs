@@ -1,5 +1,7 @@
-//! The actor's implementation of `Host`, which performs the machine's I/O: responses, reads, notifications and file
-//! writes.
+//! The actor's implementation of `Host`. It performs the I/O for `Machine` (the broker's logic and store): responses,
+//! reads, notifications and file writes.
+//!
+//! A slot (`ReplySlot`) is the handle through which the response to one request is sent.
 
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
-//! The low-load path, on which the actor does work itself instead of waking other tasks.
+//! The low-load path, on which the actor does work itself instead of waking other tasks. It is chosen anew for each
+//! turn (batch of requests).
 //!
 //! ```text
-//! high load  responses: batched by the connections' tasks    pulls: read by a task      another thread serves the sockets
-//! low load   responses: written by the actor after the turn  pulls: read in the turn    no other thread is woken
+//!              responses are written by    pulls are read by    while the actor writes the commit log
+//! high load    the connections' tasks      a reader task        another thread serves the sockets
+//! low load     the actor, after the turn   the actor            no other thread is woken
 //! ```
 //!
 //! A turn that wakes two tasks also wakes a second runtime thread, which costs more than the tasks' work. A single
@@ -56,7 +58,8 @@ impl LowLoadPath {
         self.is_active
     }
 
-    /// Whether the log may be written while no other thread serves the sockets.
+    /// Returns whether the actor may block its thread for a commit log write without first letting another thread serve
+    /// the sockets.
     pub(super) fn may_block_in_place(&self, now: Duration) -> bool {
         self.is_active && now >= self.cooldown_until
     }

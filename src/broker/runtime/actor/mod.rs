@@ -1,15 +1,14 @@
-//! The actor task of a broker. It passes inputs to the machine and carries out the resulting actions.
+//! The actor task of a broker. It passes inputs to the `Machine` and carries out the resulting actions.
 //!
-//! ```text
-//! wait for an input -> drain mailbox and results -> run one turn -> carry out its actions (host.rs) -> wait
-//! until it is told to stop or the store fails (shutdown.rs)
-//! ```
+//! The machine consists of the core (the broker's state and logic, without I/O) and the store. The actor waits for an
+//! input, drains its mailbox and result queues, and lets the machine handle that batch, which is called a turn. It
+//! carries out the turn's actions (`host.rs`) and repeats until it is stopped or the store fails (`shutdown.rs`).
 //!
 //! Jobs for the I/O pool are in `io_jobs.rs`, requests to clients in `client_calls.rs`, requests to other brokers in
 //! `broker_calls.rs`, and the I/O of a DLedger member in `dledger.rs`.
 //!
-//! The core decides what a request means, the store what happens on disk, and the machine what comes first. The actor
-//! decides none of these.
+//! The core decides what a request means, the store decides what happens on disk, and the machine decides the order of
+//! the steps. The actor decides none of these.
 
 mod assignment;
 mod backpressure;
@@ -85,13 +84,14 @@ const DAY_REFRESH_MILLIS: i64 = 1_000;
 pub(crate) enum Inbound {
     /// An event for the core.
     Event(Event),
-    /// A scan has read messages for responses, and their connections are charged for them.
+    /// A scan (a store read for POP or lite topics) has finished. `charges` count its bytes against the outbound limits
+    /// of the receiving connections.
     Charged { event: Event, charges: Vec<OutboundCharge> },
     /// A scan was postponed because these connections have no outbound capacity.
     Postponed { event: Event, congested: Vec<Connection> },
     /// A congested connection has outbound capacity again, or has closed.
     CongestionCleared { connection: ConnectionId, permit: Option<ReadPermit> },
-    /// A pull that found nothing; its reply slot comes back with it.
+    /// A pull found nothing. The reader returns the slot through which the response will be sent.
     PullEmpty { pull: Box<Pull>, read: ReadResult, slot: ReplySlot },
     /// A job of the store has ended.
     Job(JobDone),
@@ -173,9 +173,9 @@ struct ActorHost {
     write_stalls: WriteStalls,
     time_slice: TimeSlice,
     low_load: LowLoadPath,
-    /// Jobs that the pool did not take yet.
+    /// Jobs that the I/O pool has not accepted yet.
     jobs: VecDeque<Job>,
-    /// Jobs and file writes under way.
+    /// The number of store jobs and file writes that are queued or running on the I/O pool.
     jobs_in_flight: usize,
     /// The log state last published to the replication links.
     published: LogState,
@@ -454,7 +454,7 @@ impl ActorHost {
                 self.backpressure.on_congestion_cleared(connection, permit);
                 Some(Input::Event(Event::CongestionCleared(connection)))
             }
-            // The connection has closed, so the pull is not suspended.
+            // The pull's connection has closed, so the pull is ended instead of suspended.
             Inbound::PullEmpty { pull, slot, .. } if !self.connections.contains_key(&pull.connection) => {
                 slot.respond(ok());
                 None

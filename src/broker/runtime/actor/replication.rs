@@ -1,4 +1,5 @@
-//! Publishing of the broker's replication state to its links and to the container.
+//! Publishing of the broker's replication state to the container and to its links (replication connections to other
+//! brokers).
 
 use tokio::sync::watch;
 
@@ -7,12 +8,12 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::machine::Machine;
 use crate::broker::ha::upstream::Upstream;
 
-/// The maximum number of replication link events received for one turn.
+/// The maximum number of replication link events that the actor handles in one batch.
 pub(super) const INCOMING_MAX: usize = 64;
 
 impl ActorHost {
-    /// Publishes a new upstream address to the slave's tasks. The container adds the local link if that broker runs in
-    /// this process.
+    /// Publishes the addresses of the upstream, the broker to replicate from, to the slave's tasks. The container adds
+    /// an in-process link if that broker runs in this process.
     pub(super) fn follow_leader(&self, upstream: Upstream) {
         self.resources.upstream.send_if_modified(|current| {
             let is_unchanged = current.address == upstream.address && current.ha_address == upstream.ha_address;

@@ -1,15 +1,15 @@
 //! The time slice that limits how long a broker's actor occupies a thread of the shared runtime.
 //!
-//! The runtime does not preempt tasks, so the actor yields after a fixed number of requests. A lightly loaded broker
-//! then waits for at most one slice of each other broker. The total CPU time of a broker's tasks is apportioned in
-//! `env/tasks`.
+//! The runtime does not preempt tasks, so the actor yields after a fixed number of requests, whether it handled them in
+//! one turn (batch) or several. A lightly loaded broker then waits for at most one slice of each other broker. The
+//! total CPU time of a broker's tasks is apportioned in `env/tasks`.
 
 /// The maximum number of requests in one turn: half a millisecond at 4 us each, and still enough to amortize a commit
 /// log write. A limit of 512 produced turns of 7 ms.
 pub(super) const TURN_REQUESTS: usize = 128;
 
-/// The request bytes after which a turn is run, so that its records are still in the CPU cache when the kernel copies
-/// them.
+/// The total request size at which a batch is split into a further turn. A turn's records are then still in the CPU
+/// cache when the kernel copies them.
 pub(super) const TURN_BYTES: usize = 256 << 10;
 
 /// Counts the requests that the actor has handled since it last yielded.

@@ -1,7 +1,9 @@
-//! Finds delayed messages that were already copied forward as timers.
+//! Finds delayed messages that were already *copied forward*: rewritten as timer messages at the end of the commit log,
+//! because retention is about to delete their file.
 //!
 //! Delay offsets are saved after the copies, so a restart or a failover reads the last originals again. Copying them
-//! twice would use up the headroom of a full disk, and nothing would free it before the duplicates are delivered.
+//! twice would use up the last free space of a nearly full disk, and nothing would free it before the duplicates are
+//! delivered.
 
 use std::collections::BTreeSet;
 
@@ -42,8 +44,8 @@ pub fn find_copied_originals(
         if original.0 < 0 || timer_level != Some(level) {
             continue;
         }
-        // A level is copied in order, so all older timers replace even earlier messages and the search can stop. Copies
-        // of timers do not follow that order.
+        // A level is copied in order, so all older timers replace even earlier messages and the search can stop. The
+        // exception is a timer whose original is itself a timer, because timers are not copied in that order.
         if original < first && !is_timer(view, original, read_mode)? {
             break;
         }

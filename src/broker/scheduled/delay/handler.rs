@@ -1,4 +1,8 @@
 //! Delivery of due delayed messages to their real topic (Java: `ScheduleMessageService`).
+//!
+//! If retention is about to delete the file of a waiting message, the message is *copied forward*: rewritten as a timer
+//! message at the end of the commit log. An *acting slave* (a slave acting as master) cannot write, so it forwards due
+//! messages to another master, which RocketMQ calls an *escape*.
 
 use std::sync::Arc;
 
@@ -250,7 +254,7 @@ pub(crate) fn count_delivery(
 /// The reason why a delayed or timer message is not delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UndeliveredReason {
-    /// The deletion of its topic is not confirmed yet.
+    /// Its topic is being deleted, and the deletion is not final yet.
     TopicDeletionPending,
     /// Its topic was deleted after it was sent, or it is a retry that was discarded.
     Cancelled,
@@ -300,8 +304,8 @@ mod tests {
     use crate::quorum::testing::elected_leader;
     use crate::store::ReadMode;
 
-    /// Corrupts the first of two delayed messages. Returns the saved delay offsets, from which a restarted broker or
-    /// the next leader resumes.
+    /// Corrupts the first of two delayed messages, at a DLedger leader if `is_dledger_leader` is set. Returns the saved
+    /// delay offsets, from which a restarted broker or the next leader resumes. A record's body starts at byte 88.
     fn saved_offsets_after_corruption(in_group: bool) -> String {
         let mut bench = Bench::new();
         bench.create_topic("t");

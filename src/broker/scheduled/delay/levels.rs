@@ -7,17 +7,17 @@
 //!
 //! A message is delivered by appending a copy to its real topic. The offset in the file never passes a message whose
 //! copy is not flushed or that is still being delivered. After a crash, a message may therefore be delivered twice but
-//! is never lost (Java writes the file ahead of the flush). Other masters, which store the messages of an acting slave,
-//! respond in any order.
+//! is never lost (Java writes the file ahead of the flush). An *acting slave* (a slave acting as master) forwards its
+//! messages to other masters instead. These *escapes* may complete in any order.
 //!
 //! The master records a message's due time by the wall clock, which may be adjusted later. A message is therefore
 //! delivered as soon as it is due by either the wall clock or the steady (monotonic) clock. By the steady clock it
 //! waits for the time that remained when it arrived, and never longer than its level's delay. This also holds if it was
 //! stored using another broker's clock, or before this broker's clock was set back.
 //!
-//! A message that has expired on an acting slave may still exist on its master, so the slave never saves an offset past
-//! a missing message. The same applies to a DLedger leader with a corrupt commit log: the next leader starts with the
-//! messages that this one lacked.
+//! A message that retention has deleted on an acting slave may still exist on its master, so the slave never saves an
+//! offset past a missing message. The same applies to a DLedger leader with a corrupt commit log: the next leader
+//! starts with the messages that this one lacked.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -285,8 +285,8 @@ impl Delays {
         }
     }
 
-    /// Returns each level to its durable offset. Later copies may be lost with the leadership under which they were
-    /// written, or were never written by this broker. Reads and deliveries in progress still complete.
+    /// Moves each level back to its durable offset. The deliveries after it may be lost in a failover, or were never
+    /// written by this broker. Reads and deliveries in progress still complete.
     pub fn rewind_to_durable(&mut self) {
         for level in &mut self.levels {
             level.pending_deliveries.clear();

@@ -1,7 +1,11 @@
 //! Timer delivery state, which decides whether the next batch may start.
 //!
+//! A master appends each batch of due messages together with a *progress record*, a commit log record that says which
+//! timers have been delivered. A slave acting as master forwards the messages to other masters instead, which RocketMQ
+//! calls an *escape*.
+//!
 //! One batch is in progress at a time. The next is chosen only when the timer wheel can know about the previous one:
-//! when its progress record is dispatched, or when all its messages have escaped (been stored by other masters).
+//! when its progress record is dispatched, or when all its messages have escaped.
 
 use super::recent_recalls::RecentRecalls;
 use crate::broker::engine::context::Turn;
@@ -11,7 +15,8 @@ use crate::store::timers::{Delivery, ExternalProgress, TimerProgress};
 
 /// The pause after a delivery that has failed.
 const RETRY_MILLIS: i64 = 1_000;
-/// How long a leader with a corrupt commit log leaves timers to the member that is to take over.
+/// How long a DLedger leader with a corrupt commit log delays timers, so that a member with an intact log can take over
+/// and deliver them.
 const SUCCESSOR_WAIT_MILLIS: i64 = 10_000;
 /// The interval at which a slave with timers queries its master's delivery progress.
 const MASTER_QUERY_INTERVAL_MILLIS: i64 = 1_000;
@@ -62,7 +67,8 @@ impl TimerDelivery {
     }
 
     /// Returns whether a leader that may be missing timers should still hold back its remaining timers, and pauses
-    /// delivery if so. Its progress record would make every member forget the missing ones.
+    /// delivery if so. Delivering them would write a progress record that marks the missing timers as delivered on
+    /// every member.
     pub fn waits_for_successor(&mut self, now: Moment) -> bool {
         let waits = now.since(*self.successor_wait_start.get_or_insert(now)) < SUCCESSOR_WAIT_MILLIS;
         if waits {

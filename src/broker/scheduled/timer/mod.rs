@@ -5,8 +5,8 @@
 //! timer.
 //!
 //! Invariants:
-//! - A timer is delivered once across changes of leader, because progress records enclose its message in the commit
-//!   log.
+//! - A timer is delivered once, even across failovers. Each batch is written between two *progress records*, commit log
+//!   records that say which timers have been delivered.
 //! - A recall that was acknowledged stays in force, and repeating it changes nothing.
 
 pub mod dequeue_state;

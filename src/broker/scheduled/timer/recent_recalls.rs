@@ -1,5 +1,5 @@
-//! Cache of recent recalls by key. The index contains a recall only after dispatch, so a lookup that began earlier
-//! would miss it.
+//! Cache of recent recalls of timer messages. The store's key index contains a recall only after dispatch, so a lookup
+//! that began earlier would miss it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

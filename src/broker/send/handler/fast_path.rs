@@ -1,13 +1,13 @@
-//! Fast path for plain sends. They make up nearly all requests, so as much work as possible is moved out of the
+//! Fast path for ordinary sends. They make up nearly all requests, so as much work as possible is moved out of the
 //! broker's single actor task.
 //!
-//! ```text
-//! connection task   decode and validate; properties, checksums, keys       PlainSend::prepare
-//! broker actor      check the topic, assign offsets, one copy, one write   Core::send_plain, Core::on_plain_appended
-//! connection task   build message ids and response; free the memory        SendReceipt
-//! ```
+//! 1. The connection's task decodes and validates the request and prepares properties, checksums and keys
+//!    (`FastPathSend::prepare`).
+//! 2. The actor checks the topic, assigns offsets and writes the records (`Core::accept_fast_path_send`,
+//!    `Core::on_fast_path_appended`).
+//! 3. The connection's task builds the message ids and the response, and frees the memory (`SendReceipt`).
 //!
-//! A send is plain if it is stored unchanged in the queue that it names. Everything else (rejections, new topics,
+//! A send qualifies if it is stored unchanged in the queue that it names. Everything else (rejections, new topics,
 //! delays, retries, transactions, priorities, lite topics) takes the general path in `mod.rs`, which can handle any
 //! send. A property test checks that both paths give the same result.
 
@@ -41,7 +41,7 @@ use crate::protocol::topic_name;
 use crate::remoting::LazyResponse;
 use crate::store::{AppendError, Appended, Entry, PreparedMessages};
 
-/// The state of a plain send, passed from the connection task to the broker actor and back in a single allocation.
+/// The state of a fast-path send, passed from the connection task to the broker actor and back in a single allocation.
 #[derive(Debug)]
 pub struct PlainSend {
     topic: ShortText,
@@ -58,7 +58,7 @@ pub struct PlainSend {
     append_position: AppendPosition,
 }
 
-/// A plain send that has passed the broker's checks and is ready to be appended.
+/// A fast-path send that has passed the broker's checks and is ready to be appended.
 #[derive(Debug)]
 pub struct AcceptedSend {
     to: RequestId,
@@ -68,7 +68,7 @@ pub struct AcceptedSend {
 }
 
 impl PlainSend {
-    /// Prepares a request from the client at `remote` for the fast path. Returns `None` if it is not a plain send.
+    /// Prepares a request from the client at `remote` for the fast path. Returns `None` if it does not qualify.
     #[must_use]
     pub fn prepare(command: &Command, remote: SocketAddr) -> Option<Box<PlainSend>> {
         let field = match command.code {
@@ -179,8 +179,8 @@ impl AcceptedSend {
 }
 
 impl Core {
-    /// Accepts the plain send that was prepared from `command`. Returns `None` if `command` must take the general path
-    /// instead.
+    /// Accepts the fast-path send that was prepared from `command`. Returns `None` if `command` must take the general
+    /// path instead.
     pub(in crate::broker) fn send_plain(
         &mut self,
         now: Now,
@@ -201,7 +201,7 @@ impl Core {
         Some(AcceptedSend { to, topic: Arc::clone(topic), goal, send })
     }
 
-    /// Handles the result of appending a plain send to the commit log.
+    /// Handles the result of appending a fast-path send to the commit log.
     pub(in crate::broker) fn on_plain_appended(
         &mut self,
         elapsed: Duration,

@@ -9,8 +9,8 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::ids::QueueId;
 use crate::protocol::properties::key;
 
-/// Sends a batch of (body, properties) to topic `t`, with the properties `shared` in the header. Returns the response
-/// code.
+/// Sends a batch of (body, properties) to topic `t`, with the properties `shared` in the header. Header field `m` marks
+/// the batch. Returns the response code.
 fn send_batch(bench: &mut Bench, shared: &str, elements: &[(&str, &str)]) -> i32 {
     let mut bytes = BytesMut::new();
     for (body, properties) in elements {

@@ -1,4 +1,7 @@
 //! Tests of sends, send-backs and delays: response codes, remarks, and where messages are stored.
+//!
+//! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 10 FLUSH_DISK_TIMEOUT, 13 MESSAGE_ILLEGAL, 16 NO_PERMISSION, 17
+//! TOPIC_NOT_EXIST, 29 INVALID_PARAMETER.
 
 mod batch;
 mod fast_path;
@@ -17,7 +20,8 @@ use crate::protocol::json;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::ReadMode;
 
-/// Sends a message with the header fields in `changes` overridden.
+/// Sends a message with the header fields in `changes` overridden. They have SEND_MESSAGE_V2's one-letter names: `c`
+/// default topic, `e` queue id, `f` sysFlag, `h` flag, `i` properties, `m` batch.
 fn send(bench: &mut Bench, topic: &str, changes: &[(&str, &str)], body: &str) -> Command {
     let mut fields = send_fields(topic, "0", "");
     fields.retain(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
@@ -98,7 +102,7 @@ fn sends_are_validated_as_in_java() {
 }
 
 /// Regression test: a first commit log record flagged as rolled back was mistaken for corruption and stopped the
-/// broker.
+/// broker. The `sysFlag` values 4, 8 and 12 mean prepared, committed and rolled back.
 #[test]
 fn transaction_flags_on_a_normal_message_are_ignored() {
     for flags in ["4", "8", "12"] {
@@ -232,7 +236,8 @@ fn put_latency_includes_the_batch_write() {
     assert_eq!(synchronous, ("[<=0ms]:0 [0~10ms]:1 [10~50ms]:0 [50~100ms]:1 [100~2".to_owned(), "60".to_owned()));
 }
 
-/// Sends CONSUMER_SEND_MSG_BACK for the message at commit log offset `offset`.
+/// Sends CONSUMER_SEND_MSG_BACK for the message at commit log offset `offset`. `level` is the delay level (0 lets the
+/// broker choose, -1 requests a dead letter), and `max` is `maxReconsumeTimes`.
 fn send_back(bench: &mut Bench, offset: &str, level: &str, max: &str) -> Command {
     let fields =
         [("offset", offset), ("group", "g"), ("delayLevel", level), ("originTopic", "t"), ("maxReconsumeTimes", max)];

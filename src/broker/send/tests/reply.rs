@@ -1,4 +1,8 @@
 //! Tests of reply messages: the push to the requester, the response to the replier, and storage.
+//!
+//! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 10 FLUSH_DISK_TIMEOUT, 14 SERVICE_NOT_AVAILABLE. Request 326 is
+//! PUSH_REPLY_MESSAGE_TO_CLIENT. Header field `f` is the `sysFlag`, in which 12 means a rolled back transaction.
+//! `heartbeat(n, ..)` registers `client-n`.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;

@@ -7,7 +7,8 @@ use crate::protocol::codes::request;
 use crate::protocol::properties::{self, key};
 use crate::protocol::topic_name::TRANSACTION_HALF;
 
-/// Sends the first message of `from` to the topic `u`, as a producer of `group`.
+/// Sends the first message of topic `from` to topic `u`, with the properties in `changes` set. `group` is the producer
+/// group (header field `a`).
 fn forward(bench: &mut Bench, from: &str, group: &str, changes: &[(&str, &str)]) {
     let mut client_properties = String::from_utf8(messages(bench, from)[0].properties.to_vec()).unwrap();
     changes.iter().for_each(|(name, value)| properties::set(&mut client_properties, name, value));

@@ -1,4 +1,7 @@
 //! Tests that a commit or rollback is final in every transaction state, and that repeating it changes nothing.
+//!
+//! Response code 0 is SUCCESS. Each check-back copies the half message, and a transaction is *given up* after too many
+//! check-backs. `bodies` concatenates the message bodies of a topic.
 
 use super::{CHECK_INTERVAL, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume};
 use crate::broker::engine::event::Event;
@@ -59,8 +62,8 @@ fn a_decision_is_final_in_every_state() {
     }
 }
 
-/// A check round reads the half message. The decision is processed before or after the result of that read, or that
-/// result arrives while the decision's own read is in progress.
+/// A check round reads the half message while a decision arrives. `order` 0 processes the decision before the result of
+/// that read, and 1 after it. With 2, the result arrives while the decision's own read is in progress.
 #[test]
 fn decision_racing_with_a_check_round_is_final() {
     for (checks_max, order, (decision, opposite, expected)) in [1, 2].into_iter().flat_map(|checks_max| {

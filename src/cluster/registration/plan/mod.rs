@@ -43,7 +43,7 @@ pub(super) struct Call {
     pub kind: CallKind,
 }
 
-/// A registration with its body, which is written once for all NameServers and only if it is sent.
+/// A registration with its body, which is encoded once for all NameServers, and only when it is first sent.
 #[derive(Debug)]
 pub(super) struct RegistrationPayload {
     pub registration: Registration,
@@ -61,11 +61,12 @@ impl RegistrationPayload {
 pub(super) enum CallKind {
     /// REGISTER_BROKER 103.
     Register,
-    /// QUERY_DATA_VERSION 322: whether the NameServer has these topics already.
+    /// QUERY_DATA_VERSION 322: checks whether the NameServer already has the broker's current topics.
     Query,
-    /// BROKER_HEARTBEAT 904, or 322 for NameServers before 5.0, oneway.
+    /// BROKER_HEARTBEAT 904, or QUERY_DATA_VERSION for NameServers before 5.0. Sent as a one-way request.
     Heartbeat,
-    /// GET_BROKER_MEMBER_GROUP 901, or the route (105) of the group's own topic for NameServers before 5.0.
+    /// GET_BROKER_MEMBER_GROUP 901. For NameServers before 5.0, GET_ROUTEINFO_BY_TOPIC for a special topic that the
+    /// group's members register.
     Members,
     /// UNREGISTER_BROKER 104.
     Unregister,
@@ -74,17 +75,17 @@ pub(super) enum CallKind {
 /// How a request ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// A register (103) or unregister (104) request succeeded, or a heartbeat was sent.
+    /// A register or unregister request succeeded, or a heartbeat was sent.
     Done,
-    /// A slave's registration (103) succeeded and returned its master.
+    /// A slave's registration succeeded and returned its master.
     Master(Upstream),
-    /// Result of a version query (322): whether the NameServer's topics differ or are missing.
+    /// Result of a data version query: whether the NameServer's topics differ or are missing.
     Changed(bool),
-    /// The group's members, from request 901 or 105.
+    /// The group's members, from a member query.
     Members(Members),
-    /// The NameServer responded with an error.
+    /// The NameServer responded with an error, or its response could not be parsed.
     Refused(String),
-    /// The registration (103) was refused because another master with this broker name is alive.
+    /// The registration was refused because another master with this broker name is alive.
     DuplicateMaster(DuplicateMaster),
     /// No response arrived.
     Unreachable(String),
@@ -99,7 +100,7 @@ pub(super) enum LogEvent {
     Failed(String),
 }
 
-/// All NameServers and brokers.
+/// The registration state of every broker at every NameServer, from which the next requests follow.
 #[derive(Debug, Default)]
 pub(super) struct RegistrationPlan {
     servers: BTreeMap<String, NameServerEntry>,
@@ -117,7 +118,7 @@ pub(super) struct RegistrationPlan {
 #[derive(Debug)]
 struct BrokerEntry {
     payload: Arc<RegistrationPayload>,
-    /// The number of this update, used to check whether a NameServer has received it.
+    /// The sequence number of the broker's latest update, used to check whether a NameServer has received that update.
     revision: u64,
     /// Whether this is a slave without a link to its master, whose known address may be stale.
     seeks_master: bool,
@@ -361,8 +362,8 @@ impl RegistrationPlan {
         }
     }
 
-    /// Whether each NameServer has either failed, or has this revision of the broker and has completed the member query
-    /// (if any).
+    /// Returns whether a caller can stop waiting for an update: each NameServer is either failing, or has this revision
+    /// of the broker's registration and has completed the member query (if the broker makes one).
     pub fn is_settled(&self, identity: &BrokerIdentity, revision: u64) -> bool {
         let polls_members = self.brokers.get(identity).is_some_and(|broker| broker.member_poll_interval().is_some());
         self.servers.values().all(|server| {

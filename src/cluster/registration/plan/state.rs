@@ -30,7 +30,8 @@ const MASTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct RegistrationState {
-    /// The revision that the NameServer is known to have, if any.
+    /// The revision (the sequence number of an update to the registration) that the NameServer is known to have, if
+    /// any.
     pub registered_revision: Option<u64>,
     /// Whether the NameServer accepted a registration on the current connection. It may still hold it even if a later
     /// one failed.

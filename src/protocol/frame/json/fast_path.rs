@@ -76,7 +76,7 @@ impl<'h> Cursor<'h> {
         self.position == self.text.len()
     }
 
-    /// A known key is compared as a whole, with its two quotes and the colon.
+    /// Consumes `key` if it comes next, and returns whether it did. `key` includes its two quotes and the colon.
     #[inline]
     fn take_key<const N: usize>(&mut self, key: &[u8; N]) -> bool {
         let found = self.text.as_bytes()[self.position..].first_chunk() == Some(key);

@@ -22,8 +22,8 @@ pub(super) fn decode(header: &[u8]) -> Result<Command, FrameError> {
     fast_path::decode(header).map_or_else(|| tolerant::decode(header), Ok)
 }
 
-/// Upper bound on the size of a header without fields and remark. The next constant is the size of one field's quotes,
-/// colon and comma.
+/// Upper bound on the size of a header without fields and remark. `FIELD_OVERHEAD_BYTES` is the size of one field's
+/// quotes, colon and comma.
 const HEADER_OVERHEAD_BYTES: usize = 192;
 const FIELD_OVERHEAD_BYTES: usize = 6;
 

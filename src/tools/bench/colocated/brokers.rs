@@ -16,9 +16,11 @@ use crate::protocol::json;
 use crate::remoting::{Client, Limits, Transport};
 use crate::tools::bench::{Error, deployment};
 
-/// The Java container takes half a minute to start eight brokers on two cores, and longer when they run recovery.
+/// How long the brokers may take to register. The Java container takes half a minute to start eight brokers on two
+/// cores, and longer when they run recovery.
 const READY_TIMEOUT: Duration = Duration::from_secs(240);
-/// The Java container takes more than a minute to stop eight brokers. A process that exceeds this timeout is killed.
+/// How long a process may take to stop before it is killed. The Java container takes more than a minute to stop eight
+/// brokers.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,7 +28,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// space.
 const FILE_SIZE_CONF: &str = "mappedFileSizeCommitLog=268435456\n";
 
-/// How brokers are deployed.
+/// How brokers are deployed: all in one mqcontainer process, each in its own mqcontainer process, or all in Java's
+/// BrokerContainer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum DeploymentKind {
@@ -48,8 +51,8 @@ impl DeploymentKind {
     }
 }
 
-/// Ports that are claimed once and reused by successive deployments, because each claim keeps files open and makes the
-/// ports unavailable to other processes.
+/// The ports that successive deployments reuse. Each port is claimed only once, because a claim keeps lock files open
+/// and makes the port unavailable to other processes until this one exits.
 #[derive(Default)]
 pub(super) struct Ports(RefCell<Vec<u16>>);
 

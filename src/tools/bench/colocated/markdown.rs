@@ -62,7 +62,8 @@ fn load_summary(report: &Report) -> String {
     format!("By CPU {}. By p99 {}.", better(BenchMetric::CpuUsPerMessage), better(BenchMetric::P99Ms))
 }
 
-/// Describes the load from which one process is better. `comparisons` is ordered from low to high load.
+/// Describes the lowest load at and above which one process is better than a process for each broker. `comparisons` is
+/// ordered from low to high load.
 fn describe_break_even(comparisons: &[(Step, Comparison)]) -> String {
     if comparisons.is_empty() || comparisons.iter().any(|(_, comparison)| *comparison == Comparison::Unknown) {
         return format!("no conclusion is possible from fewer than {ROUNDS_MIN} rounds");

@@ -1,5 +1,5 @@
-//! `mqcontainer bench colocated`: compares the same brokers in one process, in a process each and in the Java
-//! container.
+//! `mqcontainer bench colocated`: compares three deployments of the same brokers: all in one process, each in its own
+//! process, and all in the Java container. A round measures every deployment once.
 //!
 //! ```text
 //! run: for each round, for each deployment (in reverse order every second round):

@@ -1,4 +1,7 @@
 //! Results of the comparison: the samples of each round, their median and range, and whether two results differ.
+//!
+//! A round measures every deployment once, in several scenarios (`Step`). A deployment can "host" a number of brokers
+//! if they meet the `HOSTED_` limits below without a failed request.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +20,7 @@ pub(super) const HOSTED_P99_MS: f64 = 20.0;
 /// Brokers count as hosted only if they sustain at least this share of the offered load.
 const HOSTED_THROUGHPUT_SHARE: f64 = 0.98;
 
-/// One scenario of a round.
+/// One scenario of a round. The variant names appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Step {
@@ -35,7 +38,13 @@ pub(super) enum Step {
     Hosts(u32),
 }
 
-/// A measured quantity.
+/// A measured quantity. The variant names appear in the JSON output, and end in the unit where there is one.
+///
+/// - `Cores`: the servers' CPU time divided by the elapsed time.
+/// - `Failed`: the number of failed requests.
+/// - `ReadyS`: seconds from the start until all brokers have registered.
+/// - `AwayS`: seconds for which brokers were unavailable after a process was killed.
+/// - `BrokersAway`: the number of brokers that were unavailable then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum BenchMetric {
@@ -52,7 +61,7 @@ pub(super) enum BenchMetric {
     BrokersAway,
 }
 
-/// One step of one deployment in one round.
+/// The result of one step of one deployment in one round. `figures` holds the value of each metric.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Sample {
     pub(super) kind: DeploymentKind,

@@ -21,15 +21,16 @@ const TOPIC: &str = "colocated";
 const SIZE: SizeRange = SizeRange { min: 1024, max: 1024 };
 /// Messages per second for the lightly loaded broker, whose neighbour is idle or saturated.
 const LIGHT_RATE: u32 = 200;
-/// Warm-up before each measurement: normally, and with `--quick`.
+/// The warm-up before each measurement, as (normal value, value with `--quick`).
 const WARMUP: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(50));
-/// Extra run time of the saturating load, so that it outlasts the light load, which may start later: normally, and with
-/// `--quick`.
+/// How much longer the saturating load runs than the light load, which may start later and must not outlast it. The
+/// pair is (normal value, value with `--quick`).
 const NEIGHBOUR_OVERRUN: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(300));
 /// Delay between attempts to send to a broker whose process was killed.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
-/// Limits the crash rounds of the Java brokers, which take ten seconds or more to recover, with little variation.
+/// The maximum number of rounds in which the Java container is killed. It takes ten seconds or more to recover, and
+/// that time varies little.
 const JAVA_CRASHES_MAX: u32 = 3;
 
 /// Settings and resources shared by all rounds.

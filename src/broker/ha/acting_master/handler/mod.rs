@@ -1,5 +1,11 @@
 //! Connects the pre-online phase and the acting master role to the broker: the requests to other members, the changes
 //! that their responses cause, and the requests that are rejected meanwhile.
+//!
+//! In the pre-online phase, a starting broker synchronizes with the other members of its group before it serves
+//! clients. A master "leads" once it has started its own epoch and may write the commit log. A master "resyncs" if an
+//! operator told it, by creating the file `give-way`, to discard its log and replicate that of a slave. A broker's
+//! "presence" says whether it is pre-online, online or diverged. A `Turn` is the context of the current batch of
+//! events: time, configuration and a view of the store.
 
 pub(crate) mod step_down;
 
@@ -30,7 +36,8 @@ use super::pre_online::{PreOnline, PreOnlineQuery, Step};
 use crate::broker::ha::replication::divergence::is_link_of;
 use crate::broker::pull::handler::on_master_online;
 
-/// The error of a resyncing master whose slave has no commit log to replicate.
+/// The error of a resyncing master whose slave has no commit log to replicate. `give-way` is the file that requests a
+/// resync, and `set-aside` is the directory that the discarded data is moved to.
 const EMPTY_RESYNC_SOURCE: &str = "the slave has no commit log to replicate. If give-way was created on both brokers: stop the one whose data you \
      want to keep, empty its storePathRootDir except for set-aside, move the contents of the newest directory in \
      set-aside back into storePathRootDir, and start it";
@@ -115,8 +122,8 @@ impl Core {
 }
 
 impl Leadership {
-    /// Returns whether this broker is waiting for its store to be promoted, so that it can write to the log as the
-    /// leader.
+    /// Returns whether this broker is waiting for its store to be promoted, that is, switched from replicating another
+    /// broker's log to accepting appends.
     #[must_use]
     pub fn waits_to_lead(&self) -> bool {
         if let Some(replica) = self.replica() {
@@ -161,10 +168,11 @@ impl Leadership {
         turn.is_slave() || self.group.pre_online.as_ref().is_none_or(PreOnline::is_leading)
     }
 
-    /// Records the handshake of a slave on the HA port of a pre-online master.
+    /// Records the handshake of a slave on the HA port of a pre-online master. `end` is the end of the slave's log.
     ///
-    /// A slave that reports its request address will be queried. A slave without an address is no longer awaited,
-    /// unless its log is longer than the master's. In that case the master waits until the deadline for slaves.
+    /// If the slave reports its request address, the master will query it. Otherwise the master cannot query it and
+    /// stops waiting for it. The exception is a slave whose log is longer than the master's: the master waits for it
+    /// until `SLAVE_WAIT_MILLIS` has passed.
     pub(in crate::broker) fn on_slave_handshake(
         &mut self,
         turn: &Turn,

@@ -1,10 +1,11 @@
 //! Step-down of an acting master. The slave stops acting before its returning master takes over its progress, so that
 //! no work is done by both.
 //!
-//! ```text
-//! master: STEP_DOWN --> slave: starts no new work; responds "busy" until running work ends --> returns its in-flight POP messages
-//!         then fetches delay offsets, timers and consumer offsets, which no longer change, and registers --> the slave stops acting
-//! ```
+//! 1. The master sends STEP_DOWN, a request that only mqcontainer has.
+//! 2. The slave starts no new work, and responds "busy" until its running work has ended. It then responds with its
+//!    in-flight POP messages.
+//! 3. The master fetches the delay offsets, timer checkpoint and consumer offsets, which no longer change.
+//! 4. The master registers with the NameServers, and the slave stops being the acting master.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
@@ -18,13 +19,13 @@ use crate::protocol::command::Command;
 /// A slave resumes its work if its master neither repeats the step-down request nor registers within this time.
 const STEP_DOWN_TIMEOUT_MILLIS: i64 = 10_000;
 
-/// How long a returning master waits for the slave's running work. Work that takes longer may be done twice. For
-/// comparison, another master has 3 s to store an escaped message.
+/// How long a returning master waits for the slave's running work. Work that takes longer may be done twice. This
+/// exceeds the 3 s timeout for forwarding a message to another master.
 const DRAIN_TIMEOUT_MILLIS: i64 = 5_000;
 
 impl Core {
-    /// Handles `own::STEP_DOWN`. A slave that is not the acting master obeys it too, because it might become the acting
-    /// master before its master has registered.
+    /// Handles the STEP_DOWN request (`own` holds the request codes that only mqcontainer has). A slave that is not the
+    /// acting master obeys it too, because it might become the acting master before its master has registered.
     pub(in crate::broker) fn handle_step_down_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
         if !self.turn.is_slave() || !self.turn.config.group.acting_master || self.turn.config.is_elected() {
             return Ok(ok());

@@ -1,27 +1,30 @@
-//! The pre-online phase: what a broker does before it joins its group (Java: `BrokerPreOnlineService`). Pure.
+//! The pre-online phase: the steps that a broker takes before it joins its group (Java: `BrokerPreOnlineService`). This
+//! state machine does no I/O.
 //!
-//! ```text
-//! master: for each other member, by id:  1007: query its log -> if it has more, fetch that -> next
-//!         then lead: a new epoch starts at the end of the log, and slaves may connect
-//!         for each other member, by id:  906: tell it to follow -> it connects -> its topics and groups, if newer
-//!                                        -> it steps down and returns its in-flight POP messages
-//!                                        -> its delay offsets, timers and consumer offsets -> next
-//! slave:  906: ask the master for its HA address -> connect -> online
-//! no other member, or a slave without a master: online at once
-//! any failure: retry after a second, with the members known then
-//! ```
+//! A master takes these steps:
+//! 1. It queries the log of each other member, in id order (request code 1007), and fetches whatever it lacks.
+//! 2. It begins to lead: a new epoch starts at the end of the log, and slaves may connect.
+//! 3. It sends its HA address to each other member (906) and waits for that member to connect. It fetches the member's
+//!    topics and groups if they are newer, makes it step down and return its in-flight POP messages, and fetches its
+//!    delay offsets, timer checkpoint and consumer offsets.
 //!
-//! A master that was told to resync (`give-way`) leads only once it has the whole log of one slave, however long that
-//! takes and however often it is restarted meanwhile.
+//! A slave requests its master's HA address (906), connects, and goes online. A broker without other members, or a
+//! slave without a master, goes online at once. After any failure, the broker retries a second later with the members
+//! known then.
 //!
-//! A master that had slaves and did not shut down gracefully does the same even without `enableSlaveActingMaster`. The
-//! NameServers do not report its slaves then, but they connect to its HA port by themselves. It waits a few seconds for
-//! them.
+//! An operator can make a master resync, that is, discard its log and replicate that of a slave, by creating the file
+//! `give-way`. The master then leads only once it has the whole log of one slave, however long that takes and however
+//! often it is restarted meanwhile.
+//!
+//! A master that had slaves and did not shut down gracefully goes through this phase even without
+//! `enableSlaveActingMaster`. The NameServers do not report its slaves then, but they connect to its HA port by
+//! themselves. It waits a few seconds for them.
 //!
 //! There are two reasons for this phase. While the master was down, its slave served consumers and delivered delayed
 //! messages, and the master's old offsets would repeat all of that. Also, after a power failure with ASYNC_FLUSH, a
-//! master has a shorter log than the slaves that acknowledged it. If they followed at once they would be truncated, and
-//! acknowledged messages would be lost, so the master follows them first. Java has no such step, and its logs diverge.
+//! master has a shorter log than the slaves that acknowledged it. If they replicated from it at once they would be
+//! truncated, and acknowledged messages would be lost, so the master replicates from them first. Java has no such step,
+//! and its logs diverge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -136,8 +139,8 @@ pub struct PreOnline {
     slave_wait_deadline: Option<Moment>,
     /// The members from whose logs there is nothing more to fetch.
     compared: BTreeSet<BrokerId>,
-    /// `Some(false)` while a master's new epoch is being started, and `Some(true)` once it is saved. `None` before
-    /// that, and always on a slave.
+    /// The state of a master's new epoch: `Some(false)` while it is being started, and `Some(true)` once it is saved.
+    /// `None` before that, and always on a slave.
     leading: Option<bool>,
     /// The members whose metadata and offsets have been merged.
     done: BTreeSet<BrokerId>,

@@ -22,7 +22,10 @@ enum Event {
 
 use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, Members as Known, Response};
 
-/// Applies each event in turn, and compares a short description of the next step with the expected text.
+/// Runs the pre-online phase of the broker `own_id`. After each event, compares the next step with the expected text:
+/// - `Log 1 h1`: the query `Log` is sent to broker 1 at the address `h1`.
+/// - `10000 text`: the broker waits for `text` until 10000 ms. -1 means that there is no deadline.
+/// - `lead` and `online`: the steps of those names.
 fn check(own: i64, events: &[(Event, &str)]) {
     let mut pre_online = PreOnline::new(BrokerId(own), AwaitedSlaves::default());
     let (mut now, mut known, mut links, mut log) = (Moment(0), None, &[][..], PhysicalOffset(100));
@@ -114,13 +117,15 @@ fn a_slave_waits_only_for_its_master() {
     check(2, &[(Known(&[1]), "online")]);
 }
 
-/// Creates a master that gets no member list from the NameServers. `file` is the content of its `slaves` file.
+/// Creates a master that gets no member list from the NameServers. `file` is the content of its `slaves` file: one
+/// slave id per line, `*` for a pending resync, and `*2` if the resync has begun from slave 2.
 fn master_with_slaves_file(file: &str) -> PreOnline {
     let slaves = SlavesFile::from_file(file.as_bytes());
     PreOnline::new(BrokerId::MASTER, AwaitedSlaves { slaves, without_member_group: true })
 }
 
-/// Describes the master's step at the time `now`, when its log ends at `end`.
+/// Describes the master's step at the time `now`, when its log ends at `end`. `Log 1` is the query `Log` to broker 1,
+/// `Some(5000)` is a wait until 5000 ms, and `None` is a wait without a deadline.
 fn step_at(pre_online: &mut PreOnline, now: i64, end: i64) -> String {
     match pre_online.step(Moment(now), None, PhysicalOffset(end), |_, _| false) {
         Step::Query { member, query, .. } => format!("{query:?} {member}"),

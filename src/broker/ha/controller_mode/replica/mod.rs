@@ -1,4 +1,9 @@
 //! The role state machine of a replica, which follows the Controller's decisions.
+//!
+//! An assignment is the Controller's current choice of master and SyncStateSet. An incarnation is one run of the
+//! broker, from start to stop. A promise is a slave's guarantee to its master not to lead for a short time
+//! (`lease.rs`). A greeting is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO. A
+//! `Term` is a master epoch. Methods push the operations that the broker must perform onto `effects`.
 
 mod queries;
 
@@ -17,7 +22,7 @@ use crate::protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 
 /// How long a slave without a link waits before it requests the HA address again, if the master is still being
-/// promoted. The next constant applies in all other cases.
+/// promoted. `MASTER_QUERY_RETRY_MILLIS` applies in all other cases.
 const PROMOTING_RETRY_MILLIS: i64 = 20;
 const MASTER_QUERY_RETRY_MILLIS: i64 = 250;
 
@@ -74,8 +79,7 @@ pub struct Replica {
     assignment: Option<Assignment>,
     role_state: RoleState,
     has_had_role: bool,
-    /// The newest epoch in which this replica will not lead, as reported to the Controller. The same holds for all
-    /// earlier epochs.
+    /// This replica will not lead in this epoch or any earlier one. The value is reported to the Controller.
     spent_epoch: Term,
     suspects_log_loss: bool,
     /// The replica has promised not to lead before this time.
@@ -212,8 +216,8 @@ impl Replica {
     /// Handles another mqcontainer replica's request for the HA address or for a promise, and returns the response
     /// fields.
     pub(super) fn on_greeting(&mut self, peer: &ReplicaGreeting<'_>) -> ReplicaGreeting<'_> {
-        // After a restart, only the epochs in the log show that the requesting master was replaced long ago. They are
-        // ignored under a Java Controller, whose epoch numbers can differ from those in the log.
+        // Do not promise anything to a master that has been replaced. After a restart, only the epochs in the log
+        // reveal that. They are ignored under a Java Controller, whose epoch numbers can differ from those in the log.
         let is_under_java = self.session.is_java() && self.assignment.is_some();
         let newest = if is_under_java { self.term() } else { self.term().max(self.spent_epoch) };
         let promises = peer.promise && peer.master_epoch >= newest.0 && self.as_master().is_none();
@@ -287,8 +291,9 @@ impl Replica {
                 let is_promoting = response.is_some() && source.is_none();
                 slave.next_query_at =
                     Some(self.now.plus(if is_promoting { PROMOTING_RETRY_MILLIS } else { MASTER_QUERY_RETRY_MILLIS }));
-                // Drop the promise assumed at startup if the master allows it. In a rolling restart, this replica may
-                // have to become master within its first second.
+                // At startup, a replica assumes that its previous incarnation gave a promise. Drop that promise if the
+                // master allows it, because in a rolling restart this replica may have to become master within its
+                // first second.
                 let releases =
                     |response: Command| ReplicaGreeting::decode(&response.ext).is_ok_and(|master| master.releases);
                 if source.is_some() && !self.has_promised && response.is_some_and(releases) {

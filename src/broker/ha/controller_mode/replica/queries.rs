@@ -1,4 +1,4 @@
-//! Read-only queries about a replica, for the rest of the broker.
+//! Read-only queries about a replica in Controller mode, for the rest of the broker. A `Term` is a master epoch here.
 
 use std::sync::Arc;
 

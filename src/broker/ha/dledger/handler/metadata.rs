@@ -1,25 +1,25 @@
 //! Replication of topics and consumer groups in a DLedger group. Each change is a record in the commit log, ahead of
 //! the messages that depend on it, so it is committed no later than they are.
 //!
-//! ```text
-//! leader:   request -> pending change in the table -> record, before any message that needs it -> committed: respond
-//!                        '-- append fails, or step-down: the change is undone     '-> dispatched: the change is final, the file is saved
-//! follower: record dispatched -----------------------------------------------------> table updated, the file is saved
-//! elected:  records that are not dispatched yet become pending changes before the first request
-//! startup:  table from the file + the records after its position
-//! ```
+//! - The leader applies a change to its table as pending and appends the record. It responds once the record is
+//!   committed. When the record is dispatched, the change becomes final and the file is saved. If the append fails or
+//!   the leader steps down, the change is undone.
+//! - A follower updates its table and saves the file when the record is dispatched.
+//! - A newly elected leader turns the undispatched records into pending changes before it handles a request.
+//! - At startup, each table is loaded from its file, and the records after its position are replayed.
 //!
-//! The position of a table is the state version in its file. The table contains every committed change before that
-//! commit log offset, and none after it. The age of the file therefore does not matter as long as the log still has the
-//! later records. The commit log files that contain them are retained (`Store::retain_from`).
+//! The position of a table is a commit log offset, saved as the state version in its file. The table contains every
+//! committed change before that offset, and none after it. The age of the file therefore does not matter as long as the
+//! log still has the later records. The commit log files that contain them are retained (`Store::retain_from`).
 //!
-//! The log takes precedence. A member adopts a whole table fetched from a leader only if its position is not before
-//! that of the local table. A fetched table contains no pending changes, so it has nothing uncommitted, even if it
-//! comes from an outdated leader. Fetching is needed for what is not in the log: the tables of a store that belonged to
-//! a master or slave (position 0), and changes whose records retention has deleted. An empty member accepts a log that
-//! starts at a nonzero offset only after it has fetched the tables. At equal positions the fetched table wins, so all
-//! members end up with the tables of the elected member. A store converted from a master thus keeps everything in the
-//! first leader's files, plus the topics of its messages.
+//! Members also fetch whole tables from the leader, because two things are not in the log: the tables of a store
+//! converted from master-slave mode (position 0), and changes whose records retention has deleted. An empty member
+//! accepts a log that starts at a nonzero offset only after it has fetched the tables.
+//!
+//! A member adopts a fetched table only if its position is at or after that of the local table. Because the fetched
+//! table wins a tie, all members end up with the tables of the elected member. A store converted from a master thus
+//! keeps everything in the first leader's files, plus the topics of its messages. A fetched table contains no pending
+//! changes, so it has nothing uncommitted, even if it comes from an outdated leader.
 //!
 //! Each member removes the queues of a deleted topic when it dispatches the record, also during recovery. Until then
 //! the leader accepts no message for the topic, because the message would get a queue offset from a queue that is about

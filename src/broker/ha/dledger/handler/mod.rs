@@ -1,5 +1,8 @@
-//! Connects a [`super::Member`] to the broker: Raft's actions become broker actions, and broker events become Raft
-//! events.
+//! Connects a [`super::Member`] to the broker: broker events become Raft events, and the member's effects (the
+//! operations that it requests) become broker actions.
+//!
+//! An elected member is first promoted: its store switches from replicating to accepting appends. It then appends a
+//! marker, the first record of its term.
 
 pub(crate) mod deferred_offset_queries;
 pub(crate) mod metadata;
@@ -304,7 +307,7 @@ pub(in crate::broker) fn append_marker_action(turn: &Turn, term: Term, text: Str
     Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::TermMarker { term } }
 }
 
-/// Returns the state of the local log that Raft needs.
+/// Returns what Raft needs to know about the local log: its end, its durable offset, and whether there is disk space.
 fn extent(turn: &Turn) -> LogExtent {
     let end = turn.view.log_range().1;
     LogExtent { end, durable: turn.durable_offset(), has_disk_space: turn.view.has_disk_space() }

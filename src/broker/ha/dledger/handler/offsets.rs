@@ -1,17 +1,15 @@
 //! Replication of consumer offsets through the log of a DLedger group. The leader appends the changed offsets twice a
 //! second, and all offsets when it starts to lead.
 //!
-//! ```text
-//! leader:  offset commit -> own table --every 500 ms--> record --committed, dispatched--> table of each other member
-//!                                '--whole table, ten times a second (ha/slave_sync)---------^
-//! startup: table from the file + the records after its position
-//! ```
+//! The other members learn the offsets in two ways. They apply each record once it is committed and dispatched, and
+//! they fetch the leader's whole table ten times a second (`ha/slave_sync`). The fetched tables are newer than the
+//! records, so a new leader redelivers very little. The records are still needed, because fetched tables are only in
+//! memory, and the elected member may not have fetched one yet. A fetched table is adopted whole: an offset that it
+//! lacks was deleted.
 //!
-//! The tables that followers fetch are newer than the records, so a new leader redelivers very little. But they are
-//! only in memory, and the elected member may not have fetched one yet. The position of a table is the commit log
-//! offset up to which it reflects the log. A record before that position is older and is ignored, even a topic
-//! deletion. The leader's table is newer than any record, so a fetched table is adopted whole: an offset that it lacks
-//! was deleted.
+//! The position of a table is the commit log offset up to which it reflects the log. A record before that position is
+//! older than the table and is ignored, even a topic deletion. At startup, the table is loaded from its file and the
+//! records after its position are replayed. "Unlogged" offsets are those that have changed since the last record.
 //!
 //! A record is a message of [`topic_name::DLEDGER_OFFSETS`] with the body `{"topic@group":{"queue":offset}}`. The value
 //! -1 means that the group's offset for that queue was removed. Releases that do not know the topic store the record

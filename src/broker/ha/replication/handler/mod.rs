@@ -1,4 +1,8 @@
-//! Connects replication to the broker: the progress of slaves, the responses that wait for it, and what a master sends.
+//! Connects commit log replication to the broker: handles the events of replication links, tracks the progress of
+//! slaves, and releases the responses that wait for them.
+//!
+//! This file serves all HA modes, so "leader" means a master or a DLedger leader, and "follower" means any broker that
+//! replicates from it. `Dialect::Ours` is mqcontainer's replication protocol, which carries epochs, unlike Java's.
 
 pub(crate) mod admin;
 pub mod slave;
@@ -231,8 +235,8 @@ impl Leadership {
         self.log.epoch_log.accepts_epoch(number)
     }
 
-    /// Returns the state of the log that replication links need. `refused` is the number of frames from a leader that
-    /// the store rejected.
+    /// Returns the state of the log that replication links need. `rejected_frames` is the number of frames from a
+    /// leader that the store rejected.
     #[must_use]
     pub fn log_state(&self, turn: &Turn, store: &Store, refused: u64) -> LogState {
         let end = store.written();
@@ -315,7 +319,8 @@ impl Leadership {
         }
         self.divergence.on_members(turn.identity.id, members, &self.log.progress);
         self.update_divergence(turn);
-        // Always report the presence, because the container keeps this master unready until the first report.
+        // Always report the presence (the online status), because the container keeps this master unready until the
+        // first report.
         self.group.presence = Some(self.presence());
         actions.extend(self.group.presence.clone().map(Action::SetPresence));
     }

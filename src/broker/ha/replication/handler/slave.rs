@@ -1,14 +1,14 @@
-//! The slave side of replication: decides which appends and truncations from the leader are allowed, and applies them.
-//! Used by the actor and by the simulators.
+//! The slave side of replication: decides which appends and truncations from the leader (the master or DLedger leader)
+//! are allowed, and applies them. Used by the broker's actor and by the simulators.
 //!
-//! ```text
-//! append at the end, in an epoch that is on disk ----------> appended
-//! append to an empty log at a nonzero offset --------------> refused until the metadata (DLedger) and the queue ends are known
-//! truncate:  in a DLedger group ---------------------------> truncated: the data was never acknowledged
-//!            in Controller mode ---------------------------> truncated; quarantined first if consumers could see the data
-//!            no more than a power failure explains --------> quarantined in a separate directory, then truncated
-//!            more than that, or the whole log -------------> kept: this replica has diverged from its leader
-//! ```
+//! An append at the end of the log is allowed if its epoch is on disk. An append to an empty log at a nonzero offset is
+//! refused until the max offsets of the leader's queues are known, and in DLedger mode also its metadata.
+//!
+//! The outcome of a truncation depends on the mode. To quarantine data is to copy it to a separate directory first.
+//! - In DLedger mode, the log is truncated, because the data was never acknowledged.
+//! - In Controller mode, the log is truncated. The data is quarantined if consumers could see it.
+//! - Otherwise, the data is quarantined and truncated only if a power failure of the master can explain its loss. If
+//!   there is more, or if it is the whole log, it is kept: this replica has diverged from its leader.
 //!
 //! A slave cannot tell whether its leader has lost its disk, was restored from an old backup or was started with the
 //! wrong directory. A diverged slave therefore serves the data that it has, accepts neither log data nor metadata from
@@ -29,8 +29,8 @@ use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::handler::may_truncate;
 use crate::broker::ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
 
-/// The longest span of messages that a slave discards on the assumption that its master lost power. With ASYNC_FLUSH
-/// the master flushes every 10 s, and the kernel writes back pages that are 30 s old.
+/// The longest range of store times that a slave truncates on the assumption that its master lost power. With
+/// ASYNC_FLUSH the master flushes every 10 s, and the kernel writes back pages that are 30 s old.
 pub const POWER_FAILURE_MILLIS: i64 = 60_000;
 
 /// A change of the local log that the replication link requests.
@@ -123,7 +123,7 @@ impl Core {
                 let master_is_java =
                     self.ha.replica().is_some_and(|replica| replica.replication_state().master_is_java);
                 match local.truncated_times {
-                    // An empty replica was elected before this one, which has the group's whole history, came back.
+                    // This replica has the group's whole history, but an empty replica was elected while it was down.
                     Some((oldest, newest)) if to <= local.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
                         ReplicationDecision::Diverge
                     }

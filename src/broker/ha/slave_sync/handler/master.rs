@@ -1,5 +1,7 @@
 //! The master side of metadata sync with mqcontainer slaves: tracks which revisions each slave has, and releases the
 //! responses that wait for them.
+//!
+//! A revision is a table's change count since the broker started. A watch is a slave's long poll for a newer revision.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
@@ -22,7 +24,8 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = WatchTablesRequest::decode(&command.ext)?;
-        // Revisions from another incarnation of this broker are meaningless.
+        // `life` is the master's start time as the slave knows it. Revisions from before a restart of this broker are
+        // meaningless.
         let slave_revisions =
             if header.life == self.turn.started.wall { revisions(&header) } else { Revisions::default() };
         let until = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));

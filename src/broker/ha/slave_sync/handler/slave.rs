@@ -76,8 +76,9 @@ impl Core {
     }
 }
 
-/// Returns whether a topic that the master of `epoch` lacks may be unknown to it rather than deleted. If an mqcontainer
-/// master listed the topic earlier in the same epoch, it has deleted it.
+/// Returns whether, in Controller mode, the master of `epoch` may lack a topic because it never learned of it, rather
+/// than because it was deleted. That is ruled out only if an mqcontainer master already listed the topic in the same
+/// epoch.
 fn master_may_have_missed_topics(catalogue: &Catalogue, leadership: &Leadership, epoch: i64) -> bool {
     let is_new = epoch != catalogue.topics.version().state_version;
     leadership.replica().is_some_and(|replica| is_new || replica.replication_state().master_is_java)

@@ -1,7 +1,8 @@
-//! Delivery of the timers that the store's timer wheel reports as due to their real topics.
+//! Delivers due timers, as reported by the store's timer wheel, to their real topics.
 //!
-//! A master appends the messages to its commit log between two progress records. An acting slave forwards them to other
-//! masters.
+//! A master appends the messages to its commit log between two *progress records*, which say which timers have been
+//! delivered before and after the batch. A slave acting as master forwards the messages to other masters, which
+//! RocketMQ calls an *escape*.
 
 use std::sync::Arc;
 
@@ -190,7 +191,8 @@ mod tests {
     use crate::broker::testing::Bench;
     use crate::quorum::testing::elected_leader;
 
-    /// Corrupts the first of two timers. Returns how many are delivered and whether a progress record was written.
+    /// Corrupts the first of two timers, at a DLedger leader if `is_dledger_leader` is set. Returns how many are
+    /// delivered and whether a progress record was written. A record's body starts at byte 88.
     fn deliver_after_corruption(in_group: bool) -> (i64, bool) {
         let mut bench = Bench::new();
         bench.create_topic("t");

@@ -11,7 +11,7 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::timer::{TimerCheckpoint, TimerCount, TimerMetrics};
 use crate::protocol::command::Command;
 
-/// A version lower than that of any broker with timer messages, whose state version is 0, or higher with a controller.
+/// A version lower than every real one, because real state versions are at least 0.
 const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, timestamp: 0 };
 
 /// Handles GET_TIMER_CHECK_POINT.

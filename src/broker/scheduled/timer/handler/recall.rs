@@ -1,10 +1,12 @@
 //! RECALL_MESSAGE (370): a producer cancels a timer message (Java: `RecallMessageProcessor`).
 //!
-//! The recall is stored as a separate timer in the message's slot, so it works however old the message is.
+//! The recall is stored as a separate timer in the same timer wheel slot as the message, so it works however old the
+//! message is. A recall takes these steps:
 //!
-//! ```text
-//! validate -> index lookup: already recalled or delivered? -> validate again -> append unless duplicate -> response
-//! ```
+//! 1. Validate the request.
+//! 2. Look up in the key index whether the message was already recalled or delivered.
+//! 3. Validate again, because the broker's state may have changed during the lookup.
+//! 4. Append the recall unless it is a duplicate, and respond.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -56,7 +58,7 @@ pub enum TimerStatus {
     Unknown,
     /// It was recalled before.
     Recalled,
-    /// The timer was already delivered, before the clock was set back.
+    /// The timer was already delivered. Its handle looks valid only because the clock has since been set back.
     Delivered,
 }
 

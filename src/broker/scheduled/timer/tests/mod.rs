@@ -1,5 +1,9 @@
 //! Tests of timers in a broker group with Java brokers, whose checkpoint is only a time up to which all timers are
 //! delivered.
+//!
+//! A slave acting as master delivers timers by *escape*: it forwards them to another master. It skips timers for the
+//! revive topic, which belong to its own broker group. STEP_DOWN asks it to stop acting, and returns 2 (SYSTEM_BUSY)
+//! until it is ready and then 0 (SUCCESS). Delays are in milliseconds from `START`.
 
 mod recall;
 
@@ -46,8 +50,8 @@ fn act_as_master(slave: &mut Bench) -> usize {
     stored
 }
 
-/// Reports a Java master's progress to the slave, and returns whether that master would then adopt the slave's
-/// checkpoint.
+/// Reports to the slave that a Java master has delivered all timers due by `delivered_until_millis` after `START`.
+/// Returns whether that master would then adopt the slave's checkpoint.
 fn java_accepts_checkpoint(slave: &mut Bench, delivered: i64) -> bool {
     let java = TimerCheckpoint { last_read: START.plus(delivered), master_queue_offset: 2, ..Default::default() };
     on_checkpoint_response(&mut slave.machine.core.schedule, &command(0, &[], java.encode()));

@@ -1,4 +1,6 @@
 //! Tests that an acknowledged recall stays in effect and that repeating it changes nothing.
+//!
+//! Response code 0 is SUCCESS. `bodies` concatenates the message bodies of a topic, and `wait` takes seconds.
 
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ fn send_timer(bench: &mut Bench, body: &str, millis: &str) -> Command {
     command(request::RECALL_MESSAGE, &[("topic", "t"), ("recallHandle", sent.ext.get("recallHandle").unwrap())], "")
 }
 
-/// Sends the requests in one turn and returns their response codes.
+/// Sends the requests so that the broker handles them in one batch, and returns their response codes.
 fn response_codes(bench: &mut Bench, requests: &[&Command]) -> Vec<i32> {
     bench.send_together(&requests.iter().copied().cloned().collect::<Vec<_>>(), true);
     bench.replies.drain(..).map(|(_, response)| response.code).collect()
