@@ -155,11 +155,11 @@ fn namesrv_address(config: &Config) -> Option<String> {
 }
 
 fn import(arguments: &import::Arguments) -> ExitCode {
-    let outside = container::outside();
+    let host_env = container::outside();
     let mut report = logs::print_stderr;
     let now = Millis(SystemClock::new().now_millis());
-    let mut machine = import::ImportContext { disk: Arc::new(SystemDisk), outside: &outside, now, log: &mut report };
-    match import::run(arguments, &mut machine) {
+    let mut context = import::ImportContext { disk: Arc::new(SystemDisk), host_env: &host_env, now, log: &mut report };
+    match import::run(arguments, &mut context) {
         Ok(summary) => print(&summary),
         Err(error) => fail(&error, EXIT_START),
     }
@@ -167,8 +167,8 @@ fn import(arguments: &import::Arguments) -> ExitCode {
 
 fn run(file: Option<&Path>, log: Option<&str>) -> ExitCode {
     let env_filter = std::env::var("RUST_LOG").ok();
-    let outside = container::outside();
-    let (config, warnings) = match load(file, &outside) {
+    let host_env = container::outside();
+    let (config, warnings) = match load(file, &host_env) {
         Ok(loaded) => loaded,
         Err(errors) => return report_config_errors(&errors),
     };
@@ -178,7 +178,7 @@ fn run(file: Option<&Path>, log: Option<&str>) -> ExitCode {
     for warning in &warnings.0 {
         tracing::warn!("{warning}");
     }
-    let outcome = container::run_to_end(config, outside);
+    let outcome = container::run_to_end(config, host_env);
     logs::flush();
     match outcome {
         Outcome::Clean => ExitCode::SUCCESS,
@@ -228,13 +228,13 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-fn load(file: Option<&Path>, outside: &HostEnv) -> Result<(Config, Warnings), config::Errors> {
+fn load(file: Option<&Path>, host_env: &HostEnv) -> Result<(Config, Warnings), config::Errors> {
     let path = file.unwrap_or(Path::new(DEFAULT_FILE));
-    let Configuration { config, warnings } = match (outside.read)(path) {
+    let Configuration { config, warnings } = match (host_env.read)(path) {
         Err(error) if file.is_none() && error.kind() == io::ErrorKind::NotFound => {
-            Configuration::read(Path::new(config::BUILT_IN_NAME), config::BUILT_IN.as_bytes(), outside)?
+            Configuration::read(Path::new(config::BUILT_IN_NAME), config::BUILT_IN.as_bytes(), host_env)?
         }
-        read => Configuration::read(path, &read.map_err(|error| config::Errors::unreadable(path, &error))?, outside)?,
+        read => Configuration::read(path, &read.map_err(|error| config::Errors::unreadable(path, &error))?, host_env)?,
     };
     Ok((config, warnings))
 }

@@ -201,19 +201,19 @@ mod tests {
             assert_eq!(choose(local_master.as_ref(), reported.map(upstream), known, true), expected);
         };
         let with_local_link = |name| Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
-        let serving = || Some(master("beside", &local_link, true));
-        let joining = || Some(master("beside", &local_link, false));
-        check(serving(), Some("told"), upstream("known"), with_local_link("beside"));
+        let online = || Some(master("beside", &local_link, true));
+        let pre_online = || Some(master("beside", &local_link, false));
+        check(online(), Some("told"), upstream("known"), with_local_link("beside"));
         check(None, Some("told"), upstream("known"), upstream("told"));
         check(None, None, upstream("known"), upstream("known"));
         check(None, None, Upstream::default(), Upstream::default());
         // A pre-online master is found only by slaves that already have its address.
-        check(joining(), None, Upstream::default(), Upstream::default());
-        check(joining(), None, upstream("known"), upstream("known"));
-        check(joining(), Some("told"), upstream("beside"), upstream("told"));
-        check(joining(), None, upstream("beside"), with_local_link("beside"));
-        check(joining(), None, upstream("beside-outside"), with_local_link("beside"));
-        check(joining(), None, with_local_link("beside"), with_local_link("beside"));
+        check(pre_online(), None, Upstream::default(), Upstream::default());
+        check(pre_online(), None, upstream("known"), upstream("known"));
+        check(pre_online(), Some("told"), upstream("beside"), upstream("told"));
+        check(pre_online(), None, upstream("beside"), with_local_link("beside"));
+        check(pre_online(), None, upstream("beside-outside"), with_local_link("beside"));
+        check(pre_online(), None, with_local_link("beside"), with_local_link("beside"));
     }
 
     #[test]

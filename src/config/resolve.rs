@@ -139,12 +139,12 @@ fn resolve_entry(
     };
     let raw = match &entry.value {
         RawValue::Text(text) => {
-            let filled = substitutions.expand(text).ok_or_else(|| Error::BadSubstitution {
+            let expanded = substitutions.expand(text).ok_or_else(|| Error::BadSubstitution {
                 place: entry.location.clone(),
                 key: entry.key.clone(),
                 value: entry.value.to_string(),
             })?;
-            &RawValue::Text(filled)
+            &RawValue::Text(expanded)
         }
         other => other,
     };

@@ -216,8 +216,8 @@ fn check_store_paths(values: &Values, errors: &mut Errors) {
         return;
     }
     let (root, log) = (normalize(&root), normalize(&log));
-    let taken = ["consumequeue", "index", "config"].map(|name| root.join(name));
-    if root.starts_with(&log) || taken.iter().any(|dir| log.starts_with(dir)) {
+    let reserved_dirs = ["consumequeue", "index", "config"].map(|name| root.join(name));
+    if root.starts_with(&log) || reserved_dirs.iter().any(|dir| log.starts_with(dir)) {
         errors.push(Error::Contradiction {
             place: location,
             what: format!(

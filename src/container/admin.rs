@@ -55,11 +55,11 @@ struct AdminState {
     supervisor: Supervisor,
     registrar: Registrar,
     config: Arc<Config>,
-    outside: Arc<HostEnv>,
+    host_env: Arc<HostEnv>,
     env: Env,
     owner: Arc<str>,
-    share: crate::env::PoolShare,
-    changes: AtomicUsize,
+    io_share: crate::env::PoolShare,
+    changes_in_progress: AtomicUsize,
     current: Mutex<CurrentConfig>,
 }
 
@@ -74,7 +74,7 @@ impl AdminService {
         supervisor: Supervisor,
         registrar: Registrar,
         config: Arc<Config>,
-        outside: Arc<HostEnv>,
+        host_env: Arc<HostEnv>,
         env: &Env,
     ) -> AdminService {
         let container = config.container.clone();
@@ -84,11 +84,11 @@ impl AdminService {
                 supervisor,
                 registrar,
                 config,
-                outside,
+                host_env,
                 env: env.clone(),
                 owner: super::OWNER.into(),
-                share: env.pool.share(1, READS_MAX),
-                changes: AtomicUsize::new(0),
+                io_share: env.pool.share(1, READS_MAX),
+                changes_in_progress: AtomicUsize::new(0),
                 current: Mutex::new(CurrentConfig { container, version }),
             }),
         }
@@ -147,9 +147,9 @@ impl AdminState {
 
     /// Reads a broker's configuration from a `.conf` file on the I/O pool.
     async fn read_broker_config(&self, path: PathBuf) -> Result<config::Broker, Error> {
-        let (config, outside) = (Arc::clone(&self.config), Arc::clone(&self.outside));
+        let (config, host_env) = (Arc::clone(&self.config), Arc::clone(&self.host_env));
         let config_path = path.clone();
-        let read = self.share.run(move || config.broker_from_conf(&path, &outside)).await;
+        let read = self.io_share.run(move || config.broker_from_conf(&path, &host_env)).await;
         let unreadable = |reason| Error::Unreadable { path: config_path.clone(), reason };
         match read {
             Ok(Ok((broker, warnings))) => {
@@ -183,8 +183,8 @@ impl AdminState {
     /// Returns the configuration that the next start would use, by re-reading the file, which an operator may have
     /// edited since startup. Falls back to the startup configuration if that fails.
     async fn config_at_next_start(&self) -> Arc<Config> {
-        let (config, outside) = (Arc::clone(&self.config), Arc::clone(&self.outside));
-        let read = self.share.run(move || config.reload(&outside)).await;
+        let (config, host_env) = (Arc::clone(&self.config), Arc::clone(&self.host_env));
+        let read = self.io_share.run(move || config.reload(&host_env)).await;
         read.ok().flatten().map_or_else(|| Arc::clone(&self.config), Arc::new)
     }
 
@@ -238,14 +238,14 @@ struct ChangePermit(Arc<AdminState>);
 impl ChangePermit {
     fn try_acquire(shared: &Arc<AdminState>) -> Option<ChangePermit> {
         let admit = |in_flight| (in_flight < CHANGES_MAX).then_some(in_flight + 1);
-        let taken = shared.changes.fetch_update(Ordering::AcqRel, Ordering::Acquire, admit);
+        let taken = shared.changes_in_progress.fetch_update(Ordering::AcqRel, Ordering::Acquire, admit);
         taken.is_ok().then(|| ChangePermit(Arc::clone(shared)))
     }
 }
 
 impl Drop for ChangePermit {
     fn drop(&mut self) {
-        self.0.changes.fetch_sub(1, Ordering::AcqRel);
+        self.0.changes_in_progress.fetch_sub(1, Ordering::AcqRel);
     }
 }
 

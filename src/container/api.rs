@@ -40,8 +40,8 @@ impl Configuration {
     }
 
     /// Parses `content`, which was read from `path`, and adds the warnings that apply to running it.
-    pub(crate) fn read(path: &Path, content: &[u8], outside: &HostEnv) -> Result<Configuration, Errors> {
-        let (config, mut warnings) = Config::load(path, content, outside)?;
+    pub(crate) fn read(path: &Path, content: &[u8], host_env: &HostEnv) -> Result<Configuration, Errors> {
+        let (config, mut warnings) = Config::load(path, content, host_env)?;
         config.warn_unregistered(&mut warnings);
         Ok(Configuration { config, warnings })
     }

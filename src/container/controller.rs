@@ -133,20 +133,20 @@ impl Controller {
 fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> impl Fn(Rpc, Duration) + use<> {
     let shared = |value: &str| SharedString::from_shared(value.into());
     let base_labels = [config.address_of(config.me), &config.group, &config.id_of(config.me)].map(shared);
-    move |rpc, took| {
+    move |rpc, latency| {
         if Port::Controller.policy(rpc.request).is_none() {
             return;
         }
         let name = shared(&format!("CONTROLLER_{}", rpc.request_name().trim_start_matches("CONTROLLER_")));
         let labels = [&base_labels[..], &[name]].concat();
-        metrics.histogram(&series::CONTROLLER_REQUEST_LATENCY, &labels).record(took.as_micros() as f64);
+        metrics.histogram(&series::CONTROLLER_REQUEST_LATENCY, &labels).record(latency.as_micros() as f64);
         // As in Java, a rejection with a Controller-specific response code counts as a success.
         let has_failed = matches!(rpc.response, response::SYSTEM_ERROR | response::SYSTEM_BUSY);
         // Create both series at the first request. Prometheus' `increase` would miss the first failure if its series
         // appeared only then.
-        for (status, counts) in [("success", !has_failed), ("failed", has_failed)] {
+        for (status, is_match) in [("success", !has_failed), ("failed", has_failed)] {
             let labels = [&labels[..], &[status.into()]].concat();
-            metrics.counter(&series::CONTROLLER_REQUESTS, &labels).increment(counts.into());
+            metrics.counter(&series::CONTROLLER_REQUESTS, &labels).increment(is_match.into());
         }
     }
 }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::groups::{Group, Groups, LEASE_MILLIS_MAX, Master, Replica};
 use super::snapshot::Snapshot;
 use crate::env::{Disk, OpenMode};
-use crate::protocol::dledger_entry::{EntryId, ParsedEntry, parse_any};
+use crate::protocol::dledger_entry::{EntryId, ParsedEntry, parse_without_record_check};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json::from_java;
 use crate::protocol::raft::{LogEnd, Term};
@@ -56,7 +56,7 @@ pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
                 PhysicalOffset(start.saturating_add_unsigned(file_offset)),
             );
             file.read_exact_at(file_offset, bytes)?;
-            let entry = match parse_any(bytes, position, remaining, Some(last)) {
+            let entry = match parse_without_record_check(bytes, position, remaining, Some(last)) {
                 ParsedEntry::Entry(entry) => entry,
                 ParsedEntry::Blank | ParsedEntry::Unwritten => break,
                 ParsedEntry::Incomplete { needed } => {

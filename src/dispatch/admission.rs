@@ -184,13 +184,13 @@ impl Admission {
 }
 
 impl Gate for Admission {
-    fn leave(&self, ticket: &Ticket, left: RequestOutcome) {
+    fn leave(&self, ticket: &Ticket, outcome: RequestOutcome) {
         self.release(ticket.lane, ticket.bytes);
-        let took = self.clock.monotonic().saturating_sub(ticket.entered);
-        let rpc = Rpc::new(ticket.code, left);
+        let latency = self.clock.monotonic().saturating_sub(ticket.entered);
+        let rpc = Rpc::new(ticket.code, outcome);
         match &self.observer {
-            Some(observer) => observer(rpc, took),
-            None => self.latencies.record(rpc, took),
+            Some(observer) => observer(rpc, latency),
+            None => self.latencies.record(rpc, latency),
         }
     }
 }

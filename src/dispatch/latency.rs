@@ -104,8 +104,8 @@ pub struct LatencyHistogram {
 }
 
 impl LatencyHistogram {
-    fn record(&self, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    fn record(&self, latency: Duration) {
+        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let bucket = LATENCY_BOUNDS_MICROS.iter().position(|bound| micros <= *bound);
         self.buckets[bucket.unwrap_or(LATENCY_BOUNDS_MICROS.len())].fetch_add(1, Ordering::Relaxed);
         self.micros.fetch_add(micros, Ordering::Relaxed);
@@ -132,11 +132,11 @@ pub struct Latencies {
 }
 
 impl Latencies {
-    pub(super) fn record(&self, rpc: Rpc, took: Duration) {
+    pub(super) fn record(&self, rpc: Rpc, latency: Duration) {
         if let Some(histogram) = self.histograms.read().unwrap_or_else(PoisonError::into_inner).get(&rpc) {
-            return histogram.record(took);
+            return histogram.record(latency);
         }
-        self.histograms.write().unwrap_or_else(PoisonError::into_inner).entry(rpc).or_default().record(took);
+        self.histograms.write().unwrap_or_else(PoisonError::into_inner).entry(rpc).or_default().record(latency);
     }
 
     /// Returns the number of rejected sends by reason.
@@ -145,7 +145,7 @@ impl Latencies {
         let mut refused: BTreeMap<_, _> = REFUSALS.into_iter().map(|(reason, _)| (reason, 0)).collect();
         refused.insert(OTHER_REFUSAL, 0);
         for (rpc, latency) in self.all() {
-            let is_send = Port::Broker.policy(rpc.request).is_some_and(|terms| terms.needs == Requirement::Write);
+            let is_send = Port::Broker.policy(rpc.request).is_some_and(|policy| policy.needs == Requirement::Write);
             if is_send && !STORED_CODES.contains(&rpc.response) {
                 let reason = REFUSALS.into_iter().find(|(_, codes)| codes.contains(&rpc.response));
                 *refused.entry(reason.map_or(OTHER_REFUSAL, |(reason, _)| reason)).or_default() +=
@@ -171,10 +171,16 @@ mod tests {
 
     /// Records one request and checks that exactly one histogram exists, with one sample in `bucket`. `expected` is its
     /// key: request name, response name, result label, and whether the request was a suspended long poll.
-    fn check(code: i32, completion: RequestOutcome, took: Duration, expected: (&str, &str, &str, bool), bucket: usize) {
+    fn check(
+        code: i32,
+        completion: RequestOutcome,
+        latency: Duration,
+        expected: (&str, &str, &str, bool),
+        bucket: usize,
+    ) {
         let latencies = Latencies::default();
-        latencies.record(Rpc::new(code, completion), took);
-        let seen: Vec<_> = latencies
+        latencies.record(Rpc::new(code, completion), latency);
+        let actual: Vec<_> = latencies
             .all()
             .into_iter()
             .map(|(rpc, histogram)| {
@@ -187,7 +193,7 @@ mod tests {
             .collect();
         let mut counts = [0; LATENCY_BOUNDS_MICROS.len() + 1];
         counts[bucket] = 1;
-        assert_eq!(seen, [(expected, counts, took.as_micros() as u64)]);
+        assert_eq!(actual, [(expected, counts, latency.as_micros() as u64)]);
     }
 
     #[test]

@@ -110,7 +110,7 @@ impl Tls {
     /// [`io::ErrorKind::InvalidData`] if the mode rejects this peer or the handshake fails; otherwise the socket's
     /// error.
     pub async fn accept(&self, mut stream: Stream) -> io::Result<Stream> {
-        let refused = |why| Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        let refused = |reason| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         match (stream.look_ahead(1).await?.starts_with(&[HANDSHAKE_RECORD_TYPE]), self.mode) {
             (true, TlsMode::Disabled) => refused("the client uses TLS, which is disabled on this port"),
             (false, TlsMode::Enforcing) => refused("the client does not use TLS, which is enforced on this port"),

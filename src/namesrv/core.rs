@@ -319,9 +319,9 @@ impl Response {
 }
 
 impl Effects {
-    fn record_removal(&mut self, why: &str, removed: Removed) {
+    fn record_removal(&mut self, reason: &str, removed: Removed) {
         for (identity, address) in removed.brokers {
-            self.log_lines.push(format!("broker removed, {why}: {identity} at {address}"));
+            self.log_lines.push(format!("broker removed, {reason}: {identity} at {address}"));
         }
         self.pushes.extend(removed.notify);
     }

@@ -179,7 +179,7 @@ mod tests {
     /// Checks the decision with each master as the holder in turn. A master is a tuple of its uptime text and its
     /// commit log's end offset, and `one` has the lower address. `one_wins` is whether `one` is expected to win, and
     /// `reason` is the expected criterion.
-    fn check(one: (&str, Option<u64>), other: (&str, Option<u64>), expected: bool, reason: Reason) {
+    fn check(one: (&str, Option<u64>), other: (&str, Option<u64>), one_wins: bool, reason: Reason) {
         let master_stats = |(uptime, log_end): (&str, _)| MasterStats { uptime: parse_uptime(uptime), log_end };
         let (one, other) = (("h1:1", master_stats(one)), ("h2:1", master_stats(other)));
         let has_shorter_log = |one: MasterStats, other: MasterStats| {
@@ -189,7 +189,7 @@ mod tests {
             reason,
             has_shorter_log: has_shorter_log(one.1, other.1),
         };
-        let decisions = match expected {
+        let decisions = match one_wins {
             true => (ConflictDecision::RegistrantWins(reason), holder_wins(other, one)),
             false => (holder_wins(one, other), ConflictDecision::RegistrantWins(reason)),
         };

@@ -377,8 +377,8 @@ mod tests {
         let out = String::from_utf8(chunks.concat()).unwrap();
         let values: Vec<&str> = out.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
         assert_eq!(values, ["rocketmq_messages_in_total counter", "rocketmq_throughput_in_total counter"]);
-        let switch = out.find("# HELP rocketmq_throughput").unwrap();
-        assert!(!out[switch..].contains("\nrocketmq_messages_in_total"));
+        let second_family_start = out.find("# HELP rocketmq_throughput").unwrap();
+        assert!(!out[second_family_start..].contains("\nrocketmq_messages_in_total"));
         assert_eq!(out.lines().count(), 2 * (50 * 100 + 2));
     }
 

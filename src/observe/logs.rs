@@ -110,7 +110,7 @@ fn parse_filter(filter: &str) -> Result<Targets, BadFilter> {
 pub fn print_stderr(line: &str) {
     let line = format!("{line}\n");
     match OUTPUTS.get() {
-        Some(lines) => lines.stderr.write(line.as_bytes()),
+        Some(outputs) => outputs.stderr.write(line.as_bytes()),
         // Logging has not started, so nothing is being served yet and a blocking write is harmless.
         None => drop(io::stderr().write_all(line.as_bytes())),
     }
@@ -147,9 +147,9 @@ impl Write for EventWriter {
 fn dropped_lines_notice(lines: u64) -> String {
     let mut line = String::new();
     // The notice is still useful if the timestamp cannot be formatted.
-    let _untimed = SystemTime.format_time(&mut Writer::new(&mut line));
+    let _timestamp_result = SystemTime.format_time(&mut Writer::new(&mut line));
     let target = module_path!();
-    let _whole =
+    let _write_result =
         writeln!(line, "  WARN {target}: lines are missing here because the log's reader was too slow lines={lines}");
     line
 }

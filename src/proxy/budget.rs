@@ -41,7 +41,7 @@ impl Budget {
         Arc::new(Budget { limit_name, limit, held: AtomicUsize::new(0) })
     }
 
-    pub(super) fn account(self: &Arc<Self>) -> Arc<Account> {
+    pub(super) fn new_account(self: &Arc<Self>) -> Arc<Account> {
         Arc::new(Account { budget: Arc::clone(self), held: AtomicUsize::new(0), small_responses: AtomicUsize::new(0) })
     }
 
@@ -51,13 +51,13 @@ impl Budget {
 }
 
 impl Account {
-    pub(super) fn charge(self: &Arc<Self>) -> Charge {
+    pub(super) fn new_charge(self: &Arc<Self>) -> Charge {
         Charge { account: Arc::clone(self), bytes: 0 }
     }
 
     /// Charges `content` to this account until the last slice of the returned buffer is dropped.
     pub(super) fn hold(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
-        let mut charge = self.charge();
+        let mut charge = self.new_charge();
         charge.grow(content.len())?;
         Ok(charge.attach(content))
     }
@@ -147,7 +147,7 @@ mod tests {
     fn a_connection_may_hold_only_as_much_as_it_leaves_free() {
         let budget = Budget::new("the limit", 16 * GUARANTEED_BYTES);
         let take_all = |_| {
-            let account = budget.account();
+            let account = budget.new_account();
             std::iter::from_fn(|| account.hold(vec![0; GUARANTEED_BYTES]).ok()).collect()
         };
         let taken: [Vec<Bytes>; 6] = std::array::from_fn(take_all);
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_full_account_still_allows_some_small_responses() {
-        let account = Budget::new("key", GUARANTEED_BYTES).account();
+        let account = Budget::new("key", GUARANTEED_BYTES).new_account();
         let _large = account.hold(vec![0; GUARANTEED_BYTES]).unwrap();
         let mut small: Vec<_> =
             std::iter::from_fn(|| account.hold_small(vec![0]).ok()).take(2 * SMALL_RESPONSES_MAX).collect();

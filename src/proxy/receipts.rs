@@ -29,7 +29,7 @@ pub struct Receipt<'a> {
     pub(super) physical_offset: PhysicalOffset,
     /// Whether a Proxy renews the invisible time. If so, the expiry in the handle is meaningless, and only the broker
     /// knows whether the message is still invisible.
-    pub(super) is_renewed: bool,
+    pub(super) is_auto_renewed: bool,
 }
 
 impl<'a> Receipt<'a> {
@@ -49,18 +49,18 @@ impl<'a> Receipt<'a> {
         let mut fields = rest.ok_or_else(|| invalid(&"the receipt has no offset"))?;
         let physical_offset =
             PhysicalOffset(fields.next().and_then(|physical_offset| physical_offset.parse().ok()).unwrap_or(-1));
-        Ok(Receipt { handle, physical_offset, is_renewed: fields.next() == Some(RENEWED_MARKER) })
+        Ok(Receipt { handle, physical_offset, is_auto_renewed: fields.next() == Some(RENEWED_MARKER) })
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(super) fn encode(&self) -> String {
         let text = self.handle.encode() + " " + itoa::Buffer::new().format(self.physical_offset.0);
-        if self.is_renewed { text + " " + RENEWED_MARKER } else { text }
+        if self.is_auto_renewed { text + " " + RENEWED_MARKER } else { text }
     }
 
     pub(super) fn check_not_expired(&self, now: Millis) -> Result<(), Error> {
         let overdue_millis = now.since(self.handle.visible_at());
         require!(
-            self.is_renewed || overdue_millis < 0,
+            self.is_auto_renewed || overdue_millis < 0,
             InvalidReceiptHandle,
             "{PROXY_EXCEPTION_PREFIX}receipt handle is expired; it ended {overdue_millis} ms ago, and the message \
              is delivered again"
@@ -71,7 +71,7 @@ impl<'a> Receipt<'a> {
 
 impl fmt::Display for Receipt<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text())
+        f.write_str(&self.encode())
     }
 }
 
@@ -181,7 +181,7 @@ impl<'a> Delivery<'a> {
         ExactHandle { exact_handle: change.is_by_proxy }.encode(&mut request.ext);
         let changed = ChangeInvisibleResponse::decode(&self.request_broker(shared, request).await?.ext)
             .map_err(Error::malformed_response)?;
-        Ok(Receipt { handle: handle.changed(&changed), is_renewed: false, ..self.receipt })
+        Ok(Receipt { handle: handle.changed(&changed), is_auto_renewed: false, ..self.receipt })
     }
 
     /// Copies the message to the group's dead-letter queue, and only then acknowledges it.
@@ -223,7 +223,7 @@ impl<'a> Delivery<'a> {
 
     /// Returns whether the message's broker may be in a failover, after which the new master will know the message.
     fn may_be_failing_over(&self, shared: &Shared) -> bool {
-        let Receipt { handle, is_renewed, .. } = self.receipt;
+        let Receipt { handle, is_auto_renewed: is_renewed, .. } = self.receipt;
         let renewals = if is_renewed { millis(shared.options.renew_max) } else { 0 };
         shared.brokers.was_contacted(handle.broker_name) && shared.wall_now() < handle.visible_at().plus(renewals)
     }

@@ -61,8 +61,8 @@ pub(super) struct Master {
 /// One broker's queue counts for a topic. A count is 0 if the topic's permission forbids that kind of access.
 pub(super) struct BrokerQueues {
     pub(super) master: Master,
-    pub(super) readable: u16,
-    pub(super) writable: u16,
+    pub(super) read_queues: u16,
+    pub(super) write_queues: u16,
 }
 
 impl Routes {
@@ -221,8 +221,8 @@ impl Route {
                 master: Master::from_broker_data(
                     data.broker_datas.iter().find(|broker| broker.broker_name == queues.broker_name)?,
                 )?,
-                readable: count(perm::is_readable(queues.perm), queues.read_queue_nums),
-                writable: count(perm::is_writable(queues.perm), queues.write_queue_nums),
+                read_queues: count(perm::is_readable(queues.perm), queues.read_queue_nums),
+                write_queues: count(perm::is_writable(queues.perm), queues.write_queue_nums),
             })
         });
         let mut brokers: Vec<BrokerQueues> = brokers.collect();
@@ -235,7 +235,7 @@ impl Route {
     }
 
     pub(super) fn readable(&self) -> impl Iterator<Item = &BrokerQueues> {
-        self.brokers.iter().filter(|queues| queues.readable > 0)
+        self.brokers.iter().filter(|queues| queues.read_queues > 0)
     }
 
     /// Returns the named broker if it has readable queues, otherwise the next readable broker in round-robin order.
@@ -245,7 +245,7 @@ impl Route {
     }
 
     pub(super) fn writable(&self) -> impl Iterator<Item = &BrokerQueues> + Clone {
-        self.brokers.iter().filter(|queues| queues.writable > 0)
+        self.brokers.iter().filter(|queues| queues.write_queues > 0)
     }
 
     /// Returns the next writable queue in round-robin order, preferring healthy brokers.
@@ -256,9 +256,9 @@ impl Route {
 
     fn queue(&self, is_eligible: &dyn Fn(&Master) -> bool, round_robin: usize) -> Option<(&Master, QueueId)> {
         let eligible = self.brokers.iter().filter(|broker_queues| is_eligible(&broker_queues.master));
-        let total: usize = eligible.clone().map(|broker_queues| usize::from(broker_queues.writable)).sum();
+        let total: usize = eligible.clone().map(|broker_queues| usize::from(broker_queues.write_queues)).sum();
         let mut queues = eligible.flat_map(|broker_queues| {
-            (0..broker_queues.writable).map(|id| (&broker_queues.master, QueueId(id.into())))
+            (0..broker_queues.write_queues).map(|id| (&broker_queues.master, QueueId(id.into())))
         });
         queues.nth(round_robin.checked_rem(total)?)
     }

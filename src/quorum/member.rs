@@ -112,9 +112,9 @@ enum Stage {
     /// Elected, but some records have not been assigned their queue offsets yet.
     Promoting { term: Term },
     /// The new epoch starts at `start` and is not on disk yet.
-    Opening { term: Term, start: PhysicalOffset },
+    SavingEpoch { term: Term, start: PhysicalOffset },
     /// The term's marker is being appended.
-    Marking { term: Term, start: PhysicalOffset },
+    AppendingMarker { term: Term, start: PhysicalOffset },
     /// Serving as leader.
     Leading { term: Term },
 }
@@ -124,8 +124,8 @@ impl Stage {
         match self {
             Stage::Following { term, .. }
             | Stage::Promoting { term }
-            | Stage::Opening { term, .. }
-            | Stage::Marking { term, .. }
+            | Stage::SavingEpoch { term, .. }
+            | Stage::AppendingMarker { term, .. }
             | Stage::Leading { term } => term,
         }
     }
@@ -236,10 +236,10 @@ impl Member {
                  leader's remaining log";
             return effects.push(Effect::Fail { reason: reason.to_owned() });
         }
-        if let Stage::Opening { term, start } = self.stage
+        if let Stage::SavingEpoch { term, start } = self.stage
             && epochs_saved
         {
-            self.stage = Stage::Marking { term, start };
+            self.stage = Stage::AppendingMarker { term, start };
             let text = format!("term {term} of {}: {} leads", self.group, self.me);
             effects.push(Effect::Mark { term, text });
         }
@@ -281,7 +281,7 @@ impl Member {
     /// Returns the new epoch, which starts at `end`, if the member is being promoted.
     pub(super) fn on_promoted(&mut self, end: PhysicalOffset) -> Option<Epoch> {
         let Stage::Promoting { term } = self.stage else { return None };
-        self.stage = Stage::Opening { term, start: end };
+        self.stage = Stage::SavingEpoch { term, start: end };
         Some(Epoch { number: term.0, start: end })
     }
 
@@ -292,7 +292,7 @@ impl Member {
         (marker_term, result): (Term, Result<PhysicalOffset, String>),
         effects: &mut Vec<Effect>,
     ) {
-        let Stage::Marking { term, start } = self.stage else { return };
+        let Stage::AppendingMarker { term, start } = self.stage else { return };
         if term != marker_term {
             return;
         }
@@ -411,7 +411,7 @@ impl Member {
     /// Returns whether followers may replicate from this member, which they may once its epoch is on disk.
     #[must_use]
     pub fn accepts_followers(&self) -> bool {
-        matches!(self.stage, Stage::Marking { .. } | Stage::Leading { .. })
+        matches!(self.stage, Stage::AppendingMarker { .. } | Stage::Leading { .. })
     }
 
     /// Returns whether the member was elected and is waiting for the log to become ready for its writes.

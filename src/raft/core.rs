@@ -70,7 +70,7 @@ pub struct Raft {
     /// The commit offset that this term's leader has reported.
     pub(super) leader_committed: PhysicalOffset,
     pub(super) recovery: LogLossRecovery,
-    pub(super) broken: bool,
+    pub(super) has_disk_failed: bool,
     /// Whether the disk has space for messages.
     pub(super) has_disk_space: bool,
     pub(super) rng: SplitMix64,
@@ -124,7 +124,7 @@ impl Raft {
             committed,
             verified_end: PhysicalOffset(0),
             leader_committed: PhysicalOffset(0),
-            broken: false,
+            has_disk_failed: false,
             has_disk_space: true,
             rng,
             reported_role: ReportedRole::Nothing,
@@ -166,7 +166,7 @@ impl Raft {
         if self.save_retry_at.is_some_and(|at| at <= now) {
             self.save_retry_at = None;
         }
-        if !self.broken {
+        if !self.has_disk_failed {
             match &self.state {
                 State::Leader(_) => self.tick_leader(now),
                 _ => self.tick_election(now, log),
@@ -180,14 +180,14 @@ impl Raft {
     pub fn next_deadline(&self) -> Moment {
         let never = Moment(i64::MAX);
         let save_retry = self.save_retry_at.unwrap_or(never);
-        let own = match &self.state {
-            _ if self.broken => never,
+        let role_deadline = match &self.state {
+            _ if self.has_disk_failed => never,
             State::Leader(leader_state) => self.leader_deadline(leader_state),
             _ if !self.is_voter() => never,
             State::Follower => self.election_at,
             State::PreCandidate(tally) | State::Candidate(tally) => self.election_at.min(tally.resend_at),
         };
-        own.min(save_retry)
+        role_deadline.min(save_retry)
     }
 
     /// Returns the member's role.
@@ -273,15 +273,15 @@ impl Raft {
     /// Returns the progress of the other members, for status reports and for choosing a successor. Empty unless this
     /// member is the leader.
     pub fn progress(&self) -> impl Iterator<Item = (MemberId, Progress)> {
-        let known = match &self.state {
+        let progress_by_member = match &self.state {
             State::Leader(leader_state) => Some(&leader_state.progress),
             _ => None,
         };
-        known.into_iter().flatten().map(|(member, progress)| (*member, *progress))
+        progress_by_member.into_iter().flatten().map(|(member, progress)| (*member, *progress))
     }
 
     fn on_message(&mut self, now: Moment, from: MemberId, message: Message, log: LogEnd) {
-        if self.broken || from == self.me || message.term() > TERM_MAX {
+        if self.has_disk_failed || from == self.me || message.term() > TERM_MAX {
             return;
         }
         match message {
@@ -308,7 +308,7 @@ impl Raft {
     /// Raises the term to the log's last epoch. A log written in master-slave mode, before the group existed, has
     /// epochs whose numbers must not be reused as terms.
     fn adopt_log_term(&mut self, now: Moment, log: LogEnd) {
-        if log.epoch > self.hard_state.term && !self.broken {
+        if log.epoch > self.hard_state.term && !self.has_disk_failed {
             self.adopt_term(now, log.epoch);
         }
     }
@@ -401,7 +401,11 @@ impl Raft {
         if std::mem::take(&mut self.members_changed) {
             actions.push(Action::Members { membership: self.saved.membership.clone() });
         }
-        if self.hard_state != self.saved && self.saving.is_none() && self.save_retry_at.is_none() && !self.broken {
+        if self.hard_state != self.saved
+            && self.saving.is_none()
+            && self.save_retry_at.is_none()
+            && !self.has_disk_failed
+        {
             self.saving = Some(self.hard_state.clone());
             actions.push(Action::Save { hard_state: self.hard_state.clone() });
         }
@@ -418,7 +422,7 @@ impl Raft {
             State::Leader(_) => ReportedRole::Leader(term),
             // Report the leader only once its term is on disk. If a crash lost the term, an older leader could truncate
             // bytes that this member had acknowledged.
-            _ if self.saved.term == term && !self.broken => ReportedRole::Follower(term, self.leader),
+            _ if self.saved.term == term && !self.has_disk_failed => ReportedRole::Follower(term, self.leader),
             _ => ReportedRole::Follower(term, None),
         };
         if role == self.reported_role {
@@ -434,7 +438,7 @@ impl Raft {
 
     fn on_disk_failure(&mut self, now: Moment) {
         self.transfer_immediately();
-        self.broken = true;
+        self.has_disk_failed = true;
         self.deferred.clear();
         self.become_follower(now, None);
     }

@@ -155,7 +155,7 @@ impl Raft {
     /// Becomes a candidate in a new term. No vote is requested, and its own vote does not count, until the term and
     /// that vote are on disk.
     pub(super) fn start_election(&mut self, now: Moment, is_transfer: bool, log: LogEnd) {
-        assert!(self.is_voter() && !self.broken, "{} must not become a candidate", self.me);
+        assert!(self.is_voter() && !self.has_disk_failed, "{} must not become a candidate", self.me);
         let term = self.hard_state.term.next();
         self.adopt_term(now, term);
         self.hard_state.voted_for = Some(self.me);
@@ -309,9 +309,9 @@ impl Raft {
         let is_saved = self.saved.term == self.hard_state.term && self.saved.voted_for == Some(self.me);
         if is_saved && !tally.has_vote_from(self.me) {
             tally.resend_at = resend_at;
-            let took = now.since(tally.started_at);
+            let save_millis = now.since(tally.started_at);
             // Allow for two writes: a voter may have to save the term first and then its vote.
-            self.extend_vote_timeout(2 * took);
+            self.extend_vote_timeout(2 * save_millis);
             self.election_at = now.plus(self.vote_timeout_millis() + self.vote_extension_millis);
             self.count_vote(now, self.me, self.is_vote_trusted(now));
         }

@@ -151,7 +151,7 @@ mod tests {
 
     /// Simulates a peer that requests 40 responses at once and receives them one by one. Returns the peak of queued
     /// bytes.
-    fn check(response_bytes: usize, limit: usize) -> usize {
+    fn peak_queued_bytes(response_bytes: usize, limit: usize) -> usize {
         let budget = Budget::new(limit);
         let limits = ReadLimits { per_peer: MIB, shared: &budget };
         let (mut throttle, mut queued, mut peak) = (ReadThrottle::default(), 0, 0);
@@ -179,9 +179,9 @@ mod tests {
 
     #[test]
     fn reads_are_throttled_to_the_speed_of_the_peer() {
-        assert_eq!(check(64 << 10, 64 * MIB), MIB);
+        assert_eq!(peak_queued_bytes(64 << 10, 64 * MIB), MIB);
         // The first sixteen reads start before the response size is known.
-        assert_eq!(check(4 * MIB, 64 * MIB), 16 * 4 * MIB);
-        assert_eq!(check(64 << 10, 256 << 10), 3 * (64 << 10));
+        assert_eq!(peak_queued_bytes(4 * MIB, 64 * MIB), 16 * 4 * MIB);
+        assert_eq!(peak_queued_bytes(64 << 10, 256 << 10), 3 * (64 << 10));
     }
 }

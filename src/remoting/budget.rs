@@ -16,7 +16,7 @@ pub(super) struct Budget {
     /// Waiters are woken when this many bytes have been released, or when usage drops to zero.
     wake_after: usize,
     /// Bytes released since the last wakeup.
-    returned: AtomicUsize,
+    released: AtomicUsize,
     /// At most one waker per connection, so bounded by the number of connections.
     waiters: Mutex<HashMap<ConnectionId, Waker>>,
 }
@@ -28,7 +28,7 @@ impl Budget {
             limit,
             has_waiters: AtomicBool::new(false),
             wake_after: 0,
-            returned: AtomicUsize::new(0),
+            released: AtomicUsize::new(0),
             waiters: Mutex::default(),
         }
     }
@@ -56,8 +56,8 @@ impl Budget {
         let before = self.used.fetch_sub(bytes, Ordering::SeqCst);
         assert!(before >= bytes, "released {bytes} bytes, but only {before} were acquired");
         if self.has_waiters.load(Ordering::SeqCst) && before - bytes < self.limit {
-            let returned = self.returned.fetch_add(bytes, Ordering::SeqCst) + bytes;
-            if returned >= self.wake_after || before == bytes {
+            let released = self.released.fetch_add(bytes, Ordering::SeqCst) + bytes;
+            if released >= self.wake_after || before == bytes {
                 self.wake_waiters();
             }
         }
@@ -101,7 +101,7 @@ impl Budget {
     /// Wakes all waiters so that they retry.
     pub(super) fn wake_waiters(&self) {
         if self.has_waiters.load(Ordering::SeqCst) {
-            self.returned.store(0, Ordering::SeqCst);
+            self.released.store(0, Ordering::SeqCst);
             self.wake_all();
         }
     }

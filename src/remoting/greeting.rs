@@ -60,7 +60,7 @@ async fn take_proxy_header(stream: &mut Stream) -> io::Result<()> {
         match proxy_header::detect(bytes) {
             Detected::Absent => return Ok(()),
             Detected::Incomplete => seen = bytes.len(),
-            Detected::Invalid(why) => return Err(io::Error::new(io::ErrorKind::InvalidData, why)),
+            Detected::Invalid(reason) => return Err(io::Error::new(io::ErrorKind::InvalidData, reason)),
             Detected::Header { length, source } => {
                 stream.skip(length);
                 stream.set_remote(source.unwrap_or(stream.remote()));

@@ -168,7 +168,7 @@ impl Inbound {
                         return Ok(Decoded::ProxySource(source));
                     }
                 }
-                Detected::Invalid(why) if proxy_protocol => return Err(DecodeError::ProxyHeader(why)),
+                Detected::Invalid(reason) if proxy_protocol => return Err(DecodeError::ProxyHeader(reason)),
                 _ => self.is_past_proxy_header = true,
             }
         }

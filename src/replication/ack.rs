@@ -45,12 +45,12 @@ pub fn needed(
     if role != Role::SyncMaster || !wait_store_ok {
         return Ok(0);
     }
-    let wanted = options.in_sync as usize;
-    let Some(group) = group else { return Ok(wanted.saturating_sub(1)) };
+    let configured_replicas = options.in_sync as usize;
+    let Some(group) = group else { return Ok(configured_replicas.saturating_sub(1)) };
     let live = group.alive.min(group.in_sync + 1);
     let needed = match options.auto_in_sync {
-        true => wanted.min(live).max(options.min_in_sync as usize),
-        false => wanted,
+        true => configured_replicas.min(live).max(options.min_in_sync as usize),
+        false => configured_replicas,
     };
     if needed > live {
         return Err(NotEnoughReplicas { in_sync: live, needed });

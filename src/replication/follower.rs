@@ -23,7 +23,7 @@ const RECONNECT_DELAY_MILLIS: (i64, i64) = (100, 1_000);
 
 /// Maximum reconnect delay in a DLedger group, in milliseconds. A new leader is ready almost at once, and commits
 /// nothing until followers connect.
-const DLEDGER_RECONNECT_DELAY_MAX: i64 = 200;
+const DLEDGER_RECONNECT_DELAY_MAX_MILLIS: i64 = 200;
 
 /// Number of already replicated bytes that a follower requests again from a Java leader, which does not describe its
 /// log. If the leader has different bytes there, or none, it is not the leader that this log came from.
@@ -274,7 +274,7 @@ impl Follower {
     }
 
     fn reconnect_delay_max(&self) -> i64 {
-        if self.term.is_some() { DLEDGER_RECONNECT_DELAY_MAX } else { RECONNECT_DELAY_MILLIS.1 }
+        if self.term.is_some() { DLEDGER_RECONNECT_DELAY_MAX_MILLIS } else { RECONNECT_DELAY_MILLIS.1 }
     }
 
     /// Schedules a reconnect after the link was lost or could not be opened.

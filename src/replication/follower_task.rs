@@ -151,7 +151,8 @@ impl<T> FollowerTask<T> {
             }
             let (leader, leader_changed) =
                 (leader.name().to_owned(), matches!(reason, DisconnectReason::LeaderChanged));
-            self.notify_broker(LinkEvent::Disconnected { leader, reason: reason.to_string(), leader_changed }).await?;
+            self.notify_broker(LinkEvent::LeaderDisconnected { leader, reason: reason.to_string(), leader_changed })
+                .await?;
         }
     }
 
@@ -181,7 +182,8 @@ impl<T> FollowerTask<T> {
             connected = self.connect(follower, leader) => connected?,
             true = replaced => return Err(DisconnectReason::LeaderChanged),
         };
-        self.notify_broker(LinkEvent::Following { leader: leader.name().to_owned(), dialect, leader_info }).await?;
+        self.notify_broker(LinkEvent::LeaderConnected { leader: leader.name().to_owned(), dialect, leader_info })
+            .await?;
         self.receive(follower, leader, link).await
     }
 

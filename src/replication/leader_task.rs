@@ -320,7 +320,7 @@ impl LeaderTask {
         }
         if opened {
             // The send fails if the broker has stopped, which also ends the session.
-            let _ended = self.broker.send(LinkEvent::Closed { session: id }).await;
+            let _ended = self.broker.send(LinkEvent::FollowerClosed { session: id }).await;
         }
     }
 
@@ -424,7 +424,7 @@ impl ActiveSession<'_> {
             let (replica, remote, term) = self.peer;
             tracing::info!(broker = %self.leader.owner, ?replica, ?remote, from = %self.traffic.next_offset(), "slave started replicating");
             let session = Session { replica, remote, since: now, start_offset: end, acknowledged: end, term };
-            LinkEvent::Opened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
+            LinkEvent::FollowerOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
         };
         self.leader.broker.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
     }

@@ -63,7 +63,7 @@ pub enum LinkEvent {
         end: PhysicalOffset,
     },
     /// A follower has reported its start offset, which opens its session.
-    Opened {
+    FollowerOpened {
         /// The follower's session.
         session: SessionId,
         /// The follower's identity and offsets.
@@ -79,12 +79,12 @@ pub enum LinkEvent {
         end: PhysicalOffset,
     },
     /// A follower's link has closed.
-    Closed {
+    FollowerClosed {
         /// The closed session.
         session: SessionId,
     },
     /// The link to the leader is established.
-    Following {
+    LeaderConnected {
         /// The leader's address or description.
         leader: String,
         /// The protocol that the leader uses.
@@ -142,7 +142,7 @@ pub enum LinkEvent {
         term: Option<Term>,
     },
     /// The link to the leader was lost or could not be opened.
-    Disconnected {
+    LeaderDisconnected {
         /// The leader's address or description.
         leader: String,
         /// The cause of the disconnect.

@@ -78,7 +78,7 @@ pub struct ControllerModeState {
 
 /// Minimum interval between updates of the confirm offset to a slave. One update per message would double the slave's
 /// work.
-const CONFIRM_MILLIS: i64 = 10;
+const CONFIRM_INTERVAL_MILLIS: i64 = 10;
 
 /// Why a link is closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -333,7 +333,7 @@ impl Sender {
         }
         let mut until = heartbeat.min(deadline);
         if self.pending_confirm_offset(log).is_some() {
-            until = until.min(self.confirmed.1.plus(CONFIRM_MILLIS));
+            until = until.min(self.confirmed.1.plus(CONFIRM_INTERVAL_MILLIS));
         }
         if next < log.end {
             until = until.min(self.rate.next_second());
@@ -349,7 +349,8 @@ impl Sender {
 
     /// Returns the header of a frame that updates the follower's confirm offset, if one is due now.
     pub fn confirmation(&mut self, now: Moment, log: &LogState) -> Option<TransferHeader> {
-        let end = self.pending_confirm_offset(log).filter(|_| now.since(self.confirmed.1) >= CONFIRM_MILLIS)?;
+        let end =
+            self.pending_confirm_offset(log).filter(|_| now.since(self.confirmed.1) >= CONFIRM_INTERVAL_MILLIS)?;
         self.confirmed = (end, now);
         Some(TransferHeader::confirming(end))
     }

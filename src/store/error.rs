@@ -58,7 +58,7 @@ pub enum Error {
         "{} has no commit log files, but {} and {} were built from a commit log: mount its disk or correct \
          storePathCommitLog. To resync from another broker of this name: touch {}. To start empty: remove {} and {} \
          too",
-        log.display(), queues.display(), checkpoint.display(), give_way.display(), queues.display(), checkpoint.display()
+        log.display(), queues.display(), checkpoint.display(), resync_marker.display(), queues.display(), checkpoint.display()
     )]
     MissingCommitLog {
         /// The configured commit log directory.
@@ -68,7 +68,7 @@ pub enum Error {
         /// The checkpoint file.
         checkpoint: PathBuf,
         /// The marker file (`give-way`) that an operator creates to make the broker resync from another one.
-        give_way: PathBuf,
+        resync_marker: PathBuf,
     },
     /// The quarantine directory holds too many logs. An operator must review and remove some.
     #[error("{} holds {kept} quarantined logs: inspect them and remove those that are no longer needed", path.display())]
@@ -159,7 +159,7 @@ pub enum AppendError {
     DiskFull(String),
     /// The store is stopping and accepts no more writes.
     #[error("the store is stopping")]
-    NotWritable,
+    Stopping,
     /// The store is a follower, and only the master accepts messages.
     #[error("this broker replicates its master's log: send to the master")]
     NotLeading,

@@ -255,7 +255,7 @@ impl Store {
         if let Some(reason) = &self.poisoned {
             return Some(AppendError::Poisoned(reason.clone()));
         }
-        self.stopping.then_some(AppendError::NotWritable)
+        self.stopping.then_some(AppendError::Stopping)
     }
 
     fn poison(&mut self, reason: &str) {
@@ -377,8 +377,8 @@ impl Store {
     /// Returns the file to create in advance. An empty follower creates none, because its master determines where the
     /// log starts.
     fn file_to_preallocate(&self) -> Option<i64> {
-        let begins_anywhere = !self.is_leading() && self.written() == self.shared.log.start();
-        if begins_anywhere { None } else { self.writer.file_to_preallocate() }
+        let is_empty_follower = !self.is_leading() && self.written() == self.shared.log.start();
+        if is_empty_follower { None } else { self.writer.file_to_preallocate() }
     }
 
     fn prefault_work(&mut self, now: Moment) -> Option<Work> {

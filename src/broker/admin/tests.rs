@@ -9,7 +9,7 @@ use crate::broker::clients::handler::broker_to_client::merge_consumer_status;
 use crate::broker::engine::action::Action;
 use crate::broker::metadata::creation_latency::{CreationHistogram, CreationKind};
 use crate::broker::metadata::persistence::ConfigFile;
-use crate::broker::testing::{Bench, START, command, shown, topic_fields};
+use crate::broker::testing::{START, TestBroker, command, response_parts, topic_fields};
 use crate::protocol::body::progress::{ConsumeStats, OffsetWrapper};
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::body::topic::TopicStatsTable;
@@ -19,14 +19,14 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::json;
 
 /// Sends a request without a body and asserts the response code and remark.
-fn check(bench: &mut Bench, code: i32, fields: &[(&str, &str)], expected: (i32, &str)) {
-    let (got, remark, _) = shown(&bench.ask(code, fields, ""));
+fn check(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)], expected: (i32, &str)) {
+    let (got, remark, _) = response_parts(&broker.call(code, fields, ""));
     assert_eq!((got, remark.as_str()), expected, "{code} {fields:?}");
 }
 
 /// Sends a request, asserts that it succeeds, and returns the response body.
-fn body(bench: &mut Bench, code: i32, fields: &[(&str, &str)]) -> String {
-    let (got, remark, body) = shown(&bench.ask(code, fields, ""));
+fn body(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)]) -> String {
+    let (got, remark, body) = response_parts(&broker.call(code, fields, ""));
     assert_eq!(got, 0, "{remark}");
     body
 }
@@ -40,9 +40,9 @@ fn topic_with<'a>(topic: &'a str, changes: &[(&'a str, &'a str)]) -> Vec<(&'a st
 
 #[test]
 fn topics_are_validated_as_in_java() {
-    let mut bench = Bench::new();
+    let mut broker = TestBroker::new();
     let mut check = |topic: &str, changes: &[(&str, &str)], code: i32, remark: &str| {
-        check(&mut bench, UPDATE_AND_CREATE_TOPIC, &topic_with(topic, changes), (code, remark));
+        check(&mut broker, UPDATE_AND_CREATE_TOPIC, &topic_with(topic, changes), (code, remark));
     };
     check("t", &[], 0, "");
     check("t", &[("attributes", "+message.type=FIFO")], 0, "");
@@ -56,54 +56,54 @@ fn topics_are_validated_as_in_java() {
     check("t", &[("topicFilterType", "X")], 29, r#"topicFilterType is "X", expected SINGLE_TAG or MULTI_TAG"#);
     check("u", &[("attributes", "+colour=red")], 1, "unsupported key: colour");
     check("t", &[("perm", "x")], 1, r#"CreateTopicRequestHeader: the field perm is "x", expected a 32-bit number"#);
-    assert!(bench.machine.core.metadata.topics.get("u").is_none());
+    assert!(broker.machine.core.metadata.topics.get("u").is_none());
     let expected = r#"{"attributes":{"message.type":"FIFO"},"order":false,"perm":6,"readQueueNums":2,"topicFilterType":"SINGLE_TAG","topicName":"t","topicSysFlag":0,"writeQueueNums":2}"#;
-    assert_eq!(body(&mut bench, GET_TOPIC_CONFIG, &[("topic", "t")]), expected);
+    assert_eq!(body(&mut broker, GET_TOPIC_CONFIG, &[("topic", "t")]), expected);
 }
 
 #[test]
 fn a_topic_list_is_applied_atomically() {
-    let mut bench = Bench::new();
+    let mut broker = TestBroker::new();
     let bad = r#"{"topicConfigList":[{"topicName":"a"},{"topicName":"TBW102"}]}"#;
-    assert_eq!(bench.ask(UPDATE_AND_CREATE_TOPIC_LIST, &[], bad).code, 29);
-    assert!(bench.machine.core.metadata.topics.get("a").is_none());
+    assert_eq!(broker.call(UPDATE_AND_CREATE_TOPIC_LIST, &[], bad).code, 29);
+    assert!(broker.machine.core.metadata.topics.get("a").is_none());
     let good = r#"{"topicConfigList":[{"topicName":"a"},{"topicName":"b2","attributes":{"+message.type":"DELAY"}}]}"#;
-    assert_eq!(bench.ask(UPDATE_AND_CREATE_TOPIC_LIST, &[], good).code, 0);
-    assert_eq!(bench.machine.core.metadata.topics.get("b2").unwrap().1.attributes["message.type"], "DELAY");
-    assert_eq!(bench.ask(UPDATE_AND_CREATE_TOPIC_LIST, &[], "nonsense").code, 1);
+    assert_eq!(broker.call(UPDATE_AND_CREATE_TOPIC_LIST, &[], good).code, 0);
+    assert_eq!(broker.machine.core.metadata.topics.get("b2").unwrap().1.attributes["message.type"], "DELAY");
+    assert_eq!(broker.call(UPDATE_AND_CREATE_TOPIC_LIST, &[], "nonsense").code, 1);
 }
 
 #[test]
 fn a_change_is_acknowledged_when_it_is_on_disk() {
-    let mut bench = Bench::new();
-    bench.disk_works = false;
-    let response = bench.ask(UPDATE_AND_CREATE_TOPIC, &topic_fields("t"), "");
-    assert_eq!(shown(&response), (1, "topics.json not written: no space".to_owned(), String::new()));
-    bench.disk_works = true;
-    bench.written.clear();
-    let retried = bench.send(command(UPDATE_AND_CREATE_TOPIC, &topic_fields("t"), ""));
-    assert_eq!(bench.answer(retried), None, "the retry is not due yet");
-    bench.pass(1_000);
-    assert_eq!(bench.answer(retried).unwrap().code, 0);
-    assert_eq!(bench.written, [ConfigFile::Topics]);
-    assert!(bench.outside.iter().any(|action| matches!(action, Action::RegisterTopics)));
-    bench.create_topic("t");
-    assert_eq!(bench.written, [ConfigFile::Topics], "nothing changed, nothing is written");
+    let mut broker = TestBroker::new();
+    broker.metadata_writes_succeed = false;
+    let response = broker.call(UPDATE_AND_CREATE_TOPIC, &topic_fields("t"), "");
+    assert_eq!(response_parts(&response), (1, "topics.json not written: no space".to_owned(), String::new()));
+    broker.metadata_writes_succeed = true;
+    broker.written_files.clear();
+    let retried = broker.send(command(UPDATE_AND_CREATE_TOPIC, &topic_fields("t"), ""));
+    assert_eq!(broker.take_response(retried), None, "the retry is not due yet");
+    broker.advance_millis(1_000);
+    assert_eq!(broker.take_response(retried).unwrap().code, 0);
+    assert_eq!(broker.written_files, [ConfigFile::Topics]);
+    assert!(broker.recorded_actions.iter().any(|action| matches!(action, Action::RegisterTopics)));
+    broker.create_topic("t");
+    assert_eq!(broker.written_files, [ConfigFile::Topics], "nothing changed, nothing is written");
 }
 
 #[test]
 fn creations_are_timed_until_they_are_on_disk() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.create_group("g");
-    bench.ask(UPDATE_AND_CREATE_TOPIC, &topic_fields("TBW102"), "");
-    bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], r#"{"groupName":"a b"}"#);
-    bench.disk_works = false;
-    bench.ask(UPDATE_AND_CREATE_TOPIC_LIST, &[], r#"{"topicConfigList":[{"topicName":"u"}]}"#);
-    bench.disk_works = true;
-    let late = bench.send(command(UPDATE_AND_CREATE_TOPIC, &topic_fields("v"), ""));
-    bench.pass(1_001);
-    assert_eq!(bench.answer(late).unwrap().code, 0);
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.create_group("g");
+    broker.call(UPDATE_AND_CREATE_TOPIC, &topic_fields("TBW102"), "");
+    broker.call(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], r#"{"groupName":"a b"}"#);
+    broker.metadata_writes_succeed = false;
+    broker.call(UPDATE_AND_CREATE_TOPIC_LIST, &[], r#"{"topicConfigList":[{"topicName":"u"}]}"#);
+    broker.metadata_writes_succeed = true;
+    let late = broker.send(command(UPDATE_AND_CREATE_TOPIC, &topic_fields("v"), ""));
+    broker.advance_millis(1_001);
+    assert_eq!(broker.take_response(late).unwrap().code, 0);
     let quick = |buckets| CreationHistogram { buckets, sum_millis: 0 };
     let topic = |is_system| CreationKind::Topic { is_system };
     let expected = [
@@ -113,37 +113,37 @@ fn creations_are_timed_until_they_are_on_disk() {
         (CreationKind::Group, false, quick([1, 0, 0, 0, 0, 0])),
         (CreationKind::Group, true, quick([1, 0, 0, 0, 0, 0])),
     ];
-    assert_eq!(bench.snapshot().creation_latency, expected);
+    assert_eq!(broker.snapshot().creation_latency, expected);
 }
 
 #[test]
 fn deleting_a_topic_removes_its_queues_offsets_and_stats() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.create_group("g");
-    bench.produce("t", 0, "one", "");
-    bench.commit("t", "g", 1);
-    assert_eq!(body(&mut bench, QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")]), r#"{"groupList":["g"]}"#);
-    check(&mut bench, DELETE_TOPIC_IN_BROKER, &[("topic", " ")], (29, "The specified topic is blank."));
-    check(&mut bench, DELETE_TOPIC_IN_BROKER, &[("topic", "b")], (29, "The topic[b] is conflict with system topic."));
-    check(&mut bench, DELETE_TOPIC_IN_BROKER, &[("topic", "t")], (0, ""));
-    check(&mut bench, DELETE_TOPIC_IN_BROKER, &[("topic", "t")], (0, ""));
-    assert_eq!(body(&mut bench, QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")]), r#"{"groupList":[]}"#);
-    assert_eq!(bench.ask(GET_TOPIC_STATS_INFO, &[("topic", "t")], "").code, 17);
-    assert_eq!(bench.machine.core.turn.view.queue_range("t", QueueId(0)).max, QueueOffset(0));
-    assert_eq!(bench.ask(VIEW_BROKER_STATS_DATA, &[("statsName", "TOPIC_PUT_NUMS"), ("statsKey", "t")], "").code, 1);
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.create_group("g");
+    broker.produce("t", 0, "one", "");
+    broker.commit_offset("t", "g", 1);
+    assert_eq!(body(&mut broker, QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")]), r#"{"groupList":["g"]}"#);
+    check(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", " ")], (29, "The specified topic is blank."));
+    check(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "b")], (29, "The topic[b] is conflict with system topic."));
+    check(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "t")], (0, ""));
+    check(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "t")], (0, ""));
+    assert_eq!(body(&mut broker, QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")]), r#"{"groupList":[]}"#);
+    assert_eq!(broker.call(GET_TOPIC_STATS_INFO, &[("topic", "t")], "").code, 17);
+    assert_eq!(broker.machine.core.turn.view.queue_range("t", QueueId(0)).max, QueueOffset(0));
+    assert_eq!(broker.call(VIEW_BROKER_STATS_DATA, &[("statsName", "TOPIC_PUT_NUMS"), ("statsKey", "t")], "").code, 1);
 }
 
 #[test]
 fn the_topic_table_is_returned_whole_or_paginated() {
-    let mut bench = Bench::new();
+    let mut broker = TestBroker::new();
     for number in 0..10 {
-        bench.create_topic(&format!("t{number}"));
+        broker.create_topic(&format!("t{number}"));
     }
-    let total = bench.machine.core.metadata.topics.len();
-    let version = String::from_utf8(json::to_java(bench.machine.core.metadata.topics.version())).unwrap();
+    let total = broker.machine.core.metadata.topics.len();
+    let version = String::from_utf8(json::to_java(broker.machine.core.metadata.topics.version())).unwrap();
     let mut check = |fields: &[(&str, &str)], expected: usize| {
-        let response = bench.ask(GET_ALL_TOPIC_CONFIG, fields, "");
+        let response = broker.call(GET_ALL_TOPIC_CONFIG, fields, "");
         let table: crate::protocol::body::topic::TopicConfigAndMapping =
             json::from_java(&response.body.to_bytes()).unwrap();
         let counts = (table.topic_config_table.len(), response.ext.get("totalTopicNum").map(str::to_owned));
@@ -160,93 +160,93 @@ fn the_topic_table_is_returned_whole_or_paginated() {
 
 #[test]
 fn groups_are_validated_queried_and_deleted() {
-    let mut bench = Bench::new();
-    let put = |bench: &mut Bench, body: &str| bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], body);
-    assert_eq!(put(&mut bench, r#"{"groupName":"g","retryMaxTimes":3}"#).code, 0);
-    assert_eq!(put(&mut bench, r#"{"groupName":"a b"}"#).code, 29);
-    assert_eq!(put(&mut bench, r#"{"groupName":"h","retryQueueNums":-1}"#).code, 29);
-    assert_eq!(put(&mut bench, r#"{"groupName":"h","attributes":{"+a":"b"}}"#).code, 1);
+    let mut broker = TestBroker::new();
+    let put = |broker: &mut TestBroker, body: &str| broker.call(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], body);
+    assert_eq!(put(&mut broker, r#"{"groupName":"g","retryMaxTimes":3}"#).code, 0);
+    assert_eq!(put(&mut broker, r#"{"groupName":"a b"}"#).code, 29);
+    assert_eq!(put(&mut broker, r#"{"groupName":"h","retryQueueNums":-1}"#).code, 29);
+    assert_eq!(put(&mut broker, r#"{"groupName":"h","attributes":{"+a":"b"}}"#).code, 1);
     let list = r#"{"groupConfigList":[{"groupName":"i"},{"groupName":""}]}"#;
-    assert_eq!(bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, &[], list).code, 29);
+    assert_eq!(broker.call(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, &[], list).code, 29);
     for absent in ["h", "i"] {
-        let code = bench.ask(GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", absent)], "").code;
+        let code = broker.call(GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", absent)], "").code;
         assert_eq!(
-            (code, bench.machine.core.metadata.groups.get(absent)),
+            (code, broker.machine.core.metadata.groups.get(absent)),
             (26, None),
             "a query must not create the group"
         );
     }
-    assert!(body(&mut bench, GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "g")]).contains(r#""retryMaxTimes":3"#));
-    bench.create_topic("t");
-    bench.commit("t", "g", 1);
-    check(&mut bench, DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], (0, ""));
+    assert!(body(&mut broker, GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "g")]).contains(r#""retryMaxTimes":3"#));
+    broker.create_topic("t");
+    broker.commit_offset("t", "g", 1);
+    check(&mut broker, DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], (0, ""));
     assert_eq!(
-        body(&mut bench, QUERY_TOPICS_BY_CONSUMER, &[("group", "g")]),
+        body(&mut broker, QUERY_TOPICS_BY_CONSUMER, &[("group", "g")]),
         r#"{"brokerAddr":"127.0.0.1:10911","topicList":["t"]}"#
     );
-    check(&mut bench, DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g"), ("cleanOffset", "true")], (0, ""));
-    assert!(body(&mut bench, QUERY_TOPICS_BY_CONSUMER, &[("group", "g")]).ends_with(r#""topicList":[]}"#));
+    check(&mut broker, DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g"), ("cleanOffset", "true")], (0, ""));
+    assert!(body(&mut broker, QUERY_TOPICS_BY_CONSUMER, &[("group", "g")]).ends_with(r#""topicList":[]}"#));
 }
 
 #[test]
 fn a_group_can_be_forbidden_to_read_a_topic() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.create_group("g");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.create_group("g");
     let mut check = |readable: &[(&str, &str)], expected: &str| {
         let fields = [&[("group", "g"), ("topic", "t")], readable].concat();
-        assert_eq!(body(&mut bench, UPDATE_AND_GET_GROUP_FORBIDDEN, &fields), expected);
+        assert_eq!(body(&mut broker, UPDATE_AND_GET_GROUP_FORBIDDEN, &fields), expected);
     };
     let expected_body = |readable: bool| format!(r#"{{"group":"g","readable":{readable},"topic":"t"}}"#);
     check(&[], &expected_body(true));
     check(&[("readable", "false")], &expected_body(false));
     check(&[], &expected_body(false));
     check(&[("readable", "true")], &expected_body(true));
-    assert!(bench.machine.core.metadata.groups.to_table().forbidden_table.is_empty());
+    assert!(broker.machine.core.metadata.groups.to_table().forbidden_table.is_empty());
 }
 
 #[test]
 fn consume_stats_include_store_timestamps() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.create_group("g");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.create_group("g");
     for body in ["one", "two", "three"] {
-        bench.now = bench.now.plus(1_000);
-        bench.produce("t", 0, body, "");
+        broker.now = broker.now.plus(1_000);
+        broker.produce("t", 0, body, "");
     }
-    bench.commit("t", "g", 2);
-    let response = bench.ask(GET_CONSUME_STATS, &[("consumerGroup", "g")], "");
+    broker.commit_offset("t", "g", 2);
+    let response = broker.call(GET_CONSUME_STATS, &[("consumerGroup", "g")], "");
     let stats: ConsumeStats = json::from_java(&response.body.to_bytes()).unwrap();
     let progress: Vec<_> = stats.offset_table.iter().map(|(queue, offset)| (queue.queue_id, *offset)).collect();
     let first = OffsetWrapper { broker_offset: 3, consumer_offset: 2, last_timestamp: START.0 + 2_000, pull_offset: 2 };
     assert_eq!(progress, [(0, first), (1, OffsetWrapper::default())]);
-    let response = bench.ask(GET_TOPIC_STATS_INFO, &[("topic", "t")], "");
+    let response = broker.call(GET_TOPIC_STATS_INFO, &[("topic", "t")], "");
     let stats: TopicStatsTable = json::from_java(&response.body.to_bytes()).unwrap();
     let ends: Vec<_> =
         stats.offset_table.values().map(|end| (end.min_offset, end.max_offset, end.last_update_timestamp)).collect();
     assert_eq!(ends, [(0, 3, START.0 + 3_000), (0, 0, 0)]);
-    let all = body(&mut bench, GET_BROKER_CONSUME_STATS, &[("isOrder", "false")]);
+    let all = body(&mut broker, GET_BROKER_CONSUME_STATS, &[("isOrder", "false")]);
     assert!(all.contains(r#""totalDiff":1"#), "{all}");
-    let span = body(&mut bench, QUERY_CONSUME_TIME_SPAN, &[("topic", "t"), ("group", "g")]);
+    let span = body(&mut broker, QUERY_CONSUME_TIME_SPAN, &[("topic", "t"), ("group", "g")]);
     assert!(span.contains(&format!(r#""consumeTimeStamp":{}"#, START.0 + 2_000)), "{span}");
 }
 
 #[test]
 fn offsets_are_copied_and_compared() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.commit("t", "g", 2);
-    bench.commit("t", "h", 5);
-    check(&mut bench, CLONE_GROUP_OFFSET, &[("srcGroup", "g"), ("destGroup", "i")], (0, ""));
-    assert_eq!(bench.machine.core.consumption.offsets.get("t", "i", QueueId(0)), Some(QueueOffset(2)));
-    let query_correction = |bench: &mut Bench, filtered: &str, compared: &str| {
-        body(bench, QUERY_CORRECTION_OFFSET, &[("topic", "t"), ("filterGroups", filtered), ("compareGroup", compared)])
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.commit_offset("t", "g", 2);
+    broker.commit_offset("t", "h", 5);
+    check(&mut broker, CLONE_GROUP_OFFSET, &[("srcGroup", "g"), ("destGroup", "i")], (0, ""));
+    assert_eq!(broker.machine.core.consumption.offsets.get("t", "i", QueueId(0)), Some(QueueOffset(2)));
+    let query_correction = |broker: &mut TestBroker, filtered: &str, compared: &str| {
+        body(broker, QUERY_CORRECTION_OFFSET, &[("topic", "t"), ("filterGroups", filtered), ("compareGroup", compared)])
     };
-    assert_eq!(query_correction(&mut bench, "g,i", "x"), r#"{"correctionOffsets":{"0":5}}"#);
-    assert_eq!(query_correction(&mut bench, "g,i", "g"), format!(r#"{{"correctionOffsets":{{"0":{}}}}}"#, i64::MAX));
-    assert_eq!(query_correction(&mut bench, "", "h"), r#"{"correctionOffsets":{"0":2}}"#);
+    assert_eq!(query_correction(&mut broker, "g,i", "x"), r#"{"correctionOffsets":{"0":5}}"#);
+    assert_eq!(query_correction(&mut broker, "g,i", "g"), format!(r#"{{"correctionOffsets":{{"0":{}}}}}"#, i64::MAX));
+    assert_eq!(query_correction(&mut broker, "", "h"), r#"{"correctionOffsets":{"0":2}}"#);
     assert_eq!(
-        bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)),
+        broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)),
         Some(QueueOffset(2)),
         "a query must not delete offsets"
     );
@@ -254,28 +254,28 @@ fn offsets_are_copied_and_compared() {
 
 #[test]
 fn consume_queue_entries_can_be_queried() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.produce("t", 1, "one", "");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.produce("t", 1, "one", "");
     let fields = [("topic", "t"), ("queueId", "1"), ("index", "-1"), ("count", "5"), ("consumerGroup", "g")];
-    let shown = body(&mut bench, QUERY_CONSUME_QUEUE, &fields);
+    let response_body = body(&mut broker, QUERY_CONSUME_QUEUE, &fields);
     assert!(
-        shown.starts_with(
+        response_body.starts_with(
             r#"{"filterData":"g@t is not online!","maxQueueIndex":1,"minQueueIndex":0,"queueData":[{"physicOffset":0,"#
         ),
-        "{shown}"
+        "{response_body}"
     );
     let fields = [("topic", "t"), ("queueId", "2"), ("index", "0"), ("count", "5")];
-    check(&mut bench, QUERY_CONSUME_QUEUE, &fields, (1, "2@t is not exist!"));
+    check(&mut broker, QUERY_CONSUME_QUEUE, &fields, (1, "2@t is not exist!"));
 }
 
 #[test]
 fn runtime_info_has_every_key_tools_read() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.produce("t", 0, "one", "");
-    bench.pass(10_000);
-    let response = bench.ask(GET_BROKER_RUNTIME_INFO, &[], "");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.produce("t", 0, "one", "");
+    broker.advance_millis(10_000);
+    let response = broker.call(GET_BROKER_RUNTIME_INFO, &[], "");
     let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
     let expected = [
         ("brokerActive", "true"),
@@ -332,12 +332,12 @@ fn runtime_info_has_every_key_tools_read() {
 
 #[test]
 fn broker_config_updates_are_validated_and_applied() {
-    let mut bench = Bench::new();
-    let before = body(&mut bench, GET_BROKER_CONFIG, &[]);
+    let mut broker = TestBroker::new();
+    let before = body(&mut broker, GET_BROKER_CONFIG, &[]);
     assert!(before.contains("\nbrokerPermission=6\n"), "{before}");
-    assert_eq!(body(&mut bench, GET_BROKER_CONFIG, &[]), before, "reading the configuration must not change it");
+    assert_eq!(body(&mut broker, GET_BROKER_CONFIG, &[]), before, "reading the configuration must not change it");
     let mut check = |text: &str, expected: (i32, &str)| {
-        let (code, remark, _) = shown(&bench.ask(UPDATE_BROKER_CONFIG, &[], text));
+        let (code, remark, _) = response_parts(&broker.call(UPDATE_BROKER_CONFIG, &[], text));
         assert_eq!((code, remark.as_str()), expected, "{text}");
     };
     check("configBlackList=x", (16, "Can not update config in black list."));
@@ -347,12 +347,12 @@ fn broker_config_updates_are_validated_and_applied() {
     );
     check("brokerPermission=4", (0, ""));
     assert!(
-        bench.outside.iter().any(|action| matches!(action, Action::RegisterTopics)),
+        broker.recorded_actions.iter().any(|action| matches!(action, Action::RegisterTopics)),
         "the broker must register with the NameServers again"
     );
-    assert_eq!(bench.machine.core.registration_info().topics.topic_config_table["SELF_TEST_TOPIC"].perm, 4);
-    assert!(body(&mut bench, GET_BROKER_CONFIG, &[]).contains("\nbrokerPermission=4\n"));
-    let sent_by_an_old_route = bench.produce("t", 0, "x", "");
+    assert_eq!(broker.machine.core.registration_info().topics.topic_config_table["SELF_TEST_TOPIC"].perm, 4);
+    assert!(body(&mut broker, GET_BROKER_CONFIG, &[]).contains("\nbrokerPermission=4\n"));
+    let sent_by_an_old_route = broker.produce("t", 0, "x", "");
     assert_eq!(sent_by_an_old_route.code, 0);
 }
 
@@ -361,66 +361,66 @@ fn broker_config_updates_are_validated_and_applied() {
 /// and the state version -1, which is lower than any real version.
 #[test]
 fn the_timer_checkpoint_for_a_java_master_is_empty() {
-    let mut bench = Bench::new();
-    let response = bench.ask(GET_TIMER_CHECK_POINT, &[], "");
+    let mut broker = TestBroker::new();
+    let response = broker.call(GET_TIMER_CHECK_POINT, &[], "");
     let numbers: Vec<i64> =
         response.body.to_bytes().chunks(8).map(|chunk| i64::from_be_bytes(chunk.try_into().unwrap())).collect();
-    assert_eq!((response.code, numbers), (0, vec![bench.now.wall.0, 0, 0, 0, -1, 0, 0]));
+    assert_eq!((response.code, numbers), (0, vec![broker.now.wall.0, 0, 0, 0, -1, 0, 0]));
 }
 
 #[test]
 fn metadata_tables_are_served_to_slaves_and_tools() {
-    let mut bench = Bench::new();
-    bench.commit("t", "g", 3);
-    assert!(body(&mut bench, GET_ALL_CONSUMER_OFFSET, &[]).contains(r#""t@g":{"0":3}"#));
-    assert!(body(&mut bench, GET_ALL_DELAY_OFFSET, &[]).contains(r#""offsetTable":{}"#));
-    assert_eq!(body(&mut bench, GET_ALL_MESSAGE_REQUEST_MODE, &[]), r#"{"messageRequestModeMap":{}}"#);
+    let mut broker = TestBroker::new();
+    broker.commit_offset("t", "g", 3);
+    assert!(body(&mut broker, GET_ALL_CONSUMER_OFFSET, &[]).contains(r#""t@g":{"0":3}"#));
+    assert!(body(&mut broker, GET_ALL_DELAY_OFFSET, &[]).contains(r#""offsetTable":{}"#));
+    assert_eq!(body(&mut broker, GET_ALL_MESSAGE_REQUEST_MODE, &[]), r#"{"messageRequestModeMap":{}}"#);
     let unversioned = r#""dataVersion":{"counter":0,"stateVersion":-1,"timestamp":0}"#;
-    assert_eq!(body(&mut bench, GET_TIMER_METRICS, &[]), format!(r#"{{{unversioned},"timingCount":{{}}}}"#));
-    assert!(body(&mut bench, GET_BROKER_HA_STATUS, &[]).contains(r#""master":true"#));
-    let system = body(&mut bench, GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
+    assert_eq!(body(&mut broker, GET_TIMER_METRICS, &[]), format!(r#"{{{unversioned},"timingCount":{{}}}}"#));
+    assert!(body(&mut broker, GET_BROKER_HA_STATUS, &[]).contains(r#""master":true"#));
+    let system = body(&mut broker, GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
     for topic in ["TBW102", r#""b""#, r#""c""#, "rmq_sys_SYNC_BROKER_MEMBER_b"] {
         assert!(system.contains(topic), "{system}");
     }
     for code in [TRIGGER_DELETE_FILES, 9_999] {
-        check(&mut bench, code, &[], (3, &format!(" request type {code} not supported")));
+        check(&mut broker, code, &[], (3, &format!(" request type {code} not supported")));
     }
 }
 
 #[test]
 fn admin_requests_are_forwarded_to_clients() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.create_group("g");
-    let offset_id = bench.produce("t", 0, "one", "").ext.get("msgId").unwrap().to_owned();
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.create_group("g");
+    let offset_id = broker.produce("t", 0, "one", "").ext.get("msgId").unwrap().to_owned();
     let fields = [("consumerGroup", "g"), ("clientId", "client-1"), ("jstackEnable", "false")];
-    check(&mut bench, GET_CONSUMER_RUNNING_INFO, &fields, (1, "The Consumer <g> <client-1> not online"));
-    bench.beat(1, "g", &["t"]);
-    bench.outside.clear();
-    let id = bench.send_from(2, command(GET_CONSUMER_RUNNING_INFO, &fields, ""));
+    check(&mut broker, GET_CONSUMER_RUNNING_INFO, &fields, (1, "The Consumer <g> <client-1> not online"));
+    broker.heartbeat(1, "g", &["t"]);
+    broker.recorded_actions.clear();
+    let id = broker.send_from(2, command(GET_CONSUMER_RUNNING_INFO, &fields, ""));
     let direct = [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", offset_id.as_str()), ("topic", "t")];
-    bench.send_from(2, command(CONSUME_MESSAGE_DIRECTLY, &direct, ""));
-    let calls = bench.outside.iter().map(|action| match action {
+    broker.send_from(2, command(CONSUME_MESSAGE_DIRECTLY, &direct, ""));
+    let calls = broker.recorded_actions.iter().map(|action| match action {
         Action::CallClient { to, command, then } => (to.0, command.code, *then == id, command.body.len() > 90),
         other => panic!("{other:?}"),
     });
     assert_eq!(calls.collect::<Vec<_>>(), [(1, 307, true, false), (1, 309, false, true)]);
     let wrong = [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", "xyz")];
     let remark = r#"msgId "xyz" is not an offset message id, which has 32 or 56 hexadecimal digits"#;
-    check(&mut bench, CONSUME_MESSAGE_DIRECTLY, &wrong, (1, remark));
+    check(&mut broker, CONSUME_MESSAGE_DIRECTLY, &wrong, (1, remark));
 }
 
 /// Requests the consumer status for topic `t`. Returns the connections to which the request is forwarded, or the remark
 /// if it is rejected.
-fn status_request_targets(bench: &mut Bench, group: &str, client: &str) -> Result<Vec<u64>, String> {
-    bench.outside.clear();
+fn status_request_targets(broker: &mut TestBroker, group: &str, client: &str) -> Result<Vec<u64>, String> {
+    broker.recorded_actions.clear();
     let fields = [("topic", "t"), ("group", group), ("clientAddr", client)];
-    let id = bench.send_from(9, command(INVOKE_BROKER_TO_GET_CONSUMER_STATUS, &fields, ""));
-    if let Some(response) = bench.answer(id) {
+    let id = broker.send_from(9, command(INVOKE_BROKER_TO_GET_CONSUMER_STATUS, &fields, ""));
+    if let Some(response) = broker.take_response(id) {
         return if response.code == 0 { Ok(Vec::new()) } else { Err(response.remark.unwrap()) };
     }
-    let [Action::CallClients { clients, command, then }] = bench.outside.as_slice() else {
-        panic!("{:?}", bench.outside)
+    let [Action::CallClients { clients, command, then }] = broker.recorded_actions.as_slice() else {
+        panic!("{:?}", broker.recorded_actions)
     };
     assert_eq!((command.code, *then), (GET_CONSUMER_STATUS_FROM_CLIENT, id));
     let header = (command.ext.get("topic"), command.ext.get("group"), command.ext.get("clientAddr"));
@@ -430,15 +430,15 @@ fn status_request_targets(bench: &mut Bench, group: &str, client: &str) -> Resul
 
 #[test]
 fn consumer_status_is_collected_from_group_members() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
     let no_consumer_error = "No Any Consumer online in the consumer group: [g]".to_owned();
-    assert_eq!(status_request_targets(&mut bench, "g", ""), Err(no_consumer_error));
-    bench.beat(1, "g", &["t"]);
-    bench.beat(2, "g", &["t"]);
-    assert_eq!(status_request_targets(&mut bench, "g", ""), Ok(vec![1, 2]));
-    assert_eq!(status_request_targets(&mut bench, "g", "client-2"), Ok(vec![2]));
-    assert_eq!(status_request_targets(&mut bench, "g", "client-7"), Ok(vec![]));
+    assert_eq!(status_request_targets(&mut broker, "g", ""), Err(no_consumer_error));
+    broker.heartbeat(1, "g", &["t"]);
+    broker.heartbeat(2, "g", &["t"]);
+    assert_eq!(status_request_targets(&mut broker, "g", ""), Ok(vec![1, 2]));
+    assert_eq!(status_request_targets(&mut broker, "g", "client-2"), Ok(vec![2]));
+    assert_eq!(status_request_targets(&mut broker, "g", "client-7"), Ok(vec![]));
     let body = r#"{"messageQueueTable":{{"brokerName":"b","queueId":1,"topic":"t"}:7}}"#;
     let client_response = |client: &str, code: i32, body: &str| {
         (client.into(), Command { code, body: body.to_owned().into_bytes().into(), ..Command::default() })
@@ -450,39 +450,40 @@ fn consumer_status_is_collected_from_group_members() {
     ];
     let expected =
         r#"{"consumerTable":{"client-1":{{"brokerName":"b","queueId":1,"topic":"t"}:7}},"messageQueueTable":{}}"#;
-    assert_eq!(shown(&merge_consumer_status(all)), (0, String::new(), expected.to_owned()));
+    assert_eq!(response_parts(&merge_consumer_status(all)), (0, String::new(), expected.to_owned()));
 }
 
 #[test]
 fn clean_unused_topic_deletes_queues_of_unknown_topics() {
-    let mut bench = Bench::new();
+    let mut broker = TestBroker::new();
     for topic in ["t", "u"] {
-        bench.create_topic(topic);
-        bench.produce(topic, 0, "one", "");
+        broker.create_topic(topic);
+        broker.produce(topic, 0, "one", "");
     }
-    bench.produce("u", 0, "later", "DELAY\u{1}1\u{2}");
-    bench.machine.core.metadata.topics.remove(bench.now.wall, "t");
-    let topics =
-        |bench: &Bench| bench.machine.core.turn.view.topics().iter().map(ToString::to_string).collect::<Vec<_>>();
-    assert_eq!(topics(&bench), ["SCHEDULE_TOPIC_XXXX", "t", "u"]);
-    check(&mut bench, CLEAN_UNUSED_TOPIC, &[], (0, ""));
-    assert_eq!(topics(&bench), ["SCHEDULE_TOPIC_XXXX", "u"]);
+    broker.produce("u", 0, "later", "DELAY\u{1}1\u{2}");
+    broker.machine.core.metadata.topics.remove(broker.now.wall, "t");
+    let topics = |broker: &TestBroker| {
+        broker.machine.core.turn.view.topics().iter().map(ToString::to_string).collect::<Vec<_>>()
+    };
+    assert_eq!(topics(&broker), ["SCHEDULE_TOPIC_XXXX", "t", "u"]);
+    check(&mut broker, CLEAN_UNUSED_TOPIC, &[], (0, ""));
+    assert_eq!(topics(&broker), ["SCHEDULE_TOPIC_XXXX", "u"]);
     for code in [CLEAN_EXPIRED_CONSUMEQUEUE, DELETE_EXPIRED_COMMITLOG] {
-        check(&mut bench, code, &[], (0, ""));
+        check(&mut broker, code, &[], (0, ""));
     }
-    assert_eq!(topics(&bench), ["SCHEDULE_TOPIC_XXXX", "u"], "nothing is expired");
+    assert_eq!(topics(&broker), ["SCHEDULE_TOPIC_XXXX", "u"], "nothing is expired");
 }
 
 #[test]
 fn offsets_are_reset_on_the_broker_side() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.create_group("g");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.create_group("g");
     for _ in 0..4 {
-        bench.now = bench.now.plus(1_000);
-        bench.produce("t", 0, "x", "");
+        broker.now = broker.now.plus(1_000);
+        broker.produce("t", 0, "x", "");
     }
-    bench.commit("t", "g", 4);
+    broker.commit_offset("t", "g", 4);
     let time = (START.0 + 2_000).to_string();
     let reset = |topic, group, queue, offset, time| {
         [
@@ -495,7 +496,7 @@ fn offsets_are_reset_on_the_broker_side() {
         ]
     };
     check(
-        &mut bench,
+        &mut broker,
         INVOKE_BROKER_TO_RESET_OFFSET,
         &reset("u", "g", "-1", "-1", "0"),
         (
@@ -504,10 +505,10 @@ fn offsets_are_reset_on_the_broker_side() {
              autoCreateTopicEnable=true",
         ),
     );
-    assert_eq!(bench.ask(INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "h", "-1", "-1", "0"), "").code, 26);
-    assert_eq!(bench.ask(INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "2", "0", "0"), "").code, 29);
+    assert_eq!(broker.call(INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "h", "-1", "-1", "0"), "").code, 26);
+    assert_eq!(broker.call(INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "2", "0", "0"), "").code, 29);
     check(
-        &mut bench,
+        &mut broker,
         INVOKE_BROKER_TO_RESET_OFFSET,
         &reset("t", "g", "0", "6", "0"),
         (1, "Target offset 6 not in consume queue range [0-4]"),
@@ -518,46 +519,49 @@ fn offsets_are_reset_on_the_broker_side() {
         let table: Vec<_> = queues.iter().map(one).collect();
         format!(r#"{{"offsetTable":{{{}}}}}"#, table.join(","))
     };
-    assert_eq!(body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "3", "0")), reset_body(&[(0, 3)]));
-    assert_eq!(bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)), Some(QueueOffset(3)));
     assert_eq!(
-        body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "-1", "-1", &time)),
+        body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "3", "0")),
+        reset_body(&[(0, 3)])
+    );
+    assert_eq!(broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)), Some(QueueOffset(3)));
+    assert_eq!(
+        body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "-1", "-1", &time)),
         reset_body(&[(0, 1), (1, 0)])
     );
     assert_eq!(
-        body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "-1", "-1")),
+        body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "-1", "-1")),
         reset_body(&[(0, 4)])
     );
 }
 
 #[test]
 fn connections_are_listed() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
     check(
-        &mut bench,
+        &mut broker,
         GET_CONSUMER_CONNECTION_LIST,
         &[("consumerGroup", "g")],
         (206, "the consumer group[g] not online"),
     );
-    check(&mut bench, GET_PRODUCER_CONNECTION_LIST, &[("producerGroup", "p")], (1, "the producer group[p] not exist"));
-    bench.beat(1, "g", &["t"]);
+    check(&mut broker, GET_PRODUCER_CONNECTION_LIST, &[("producerGroup", "p")], (1, "the producer group[p] not exist"));
+    broker.heartbeat(1, "g", &["t"]);
     let connection = r#"{"clientAddr":"127.0.0.1:40001","clientId":"client-1","language":"JAVA","version":513}"#;
-    let consumers = body(&mut bench, GET_CONSUMER_CONNECTION_LIST, &[("consumerGroup", "g")]);
+    let consumers = body(&mut broker, GET_CONSUMER_CONNECTION_LIST, &[("consumerGroup", "g")]);
     assert!(consumers.starts_with(&format!(r#"{{"connectionSet":[{connection}],"#)), "{consumers}");
-    let producers = body(&mut bench, GET_PRODUCER_CONNECTION_LIST, &[("producerGroup", "p")]);
+    let producers = body(&mut broker, GET_PRODUCER_CONNECTION_LIST, &[("producerGroup", "p")]);
     assert_eq!(producers, format!(r#"{{"connectionSet":[{connection}]}}"#));
-    let table = body(&mut bench, GET_ALL_PRODUCER_INFO, &[]);
+    let table = body(&mut broker, GET_ALL_PRODUCER_INFO, &[]);
     assert!(
         table.starts_with(
             r#"{"data":{"p":[{"clientId":"client-1","language":"JAVA","lastUpdateTimestamp":1700000000000,"#
         ),
         "{table}"
     );
-    let known = body(&mut bench, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "g"), ("topic", "t")]);
+    let known = body(&mut broker, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "g"), ("topic", "t")]);
     assert!(known.contains(r#""subString":"*""#), "{known}");
     assert_eq!(
-        body(&mut bench, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "h"), ("topic", "t")]),
+        body(&mut broker, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "h"), ("topic", "t")]),
         r#"{"group":"h","topic":"t"}"#
     );
 }

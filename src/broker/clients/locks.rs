@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::protocol::ids::Moment;
 
 /// How long a lock lasts without renewal (Java: `rocketmq.broker.rebalance.lockMaxLiveTime`).
-pub const LEASE_MILLIS: i64 = 60_000;
+pub const LOCK_LIFETIME_MILLIS: i64 = 60_000;
 
 /// A queue as identified in lock requests.
 pub type LockedQueue = crate::protocol::body::MessageQueue;
@@ -21,7 +21,7 @@ struct Lock {
 
 impl Lock {
     fn is_expired(&self, now: Moment) -> bool {
-        now.since(self.renewed_at) > LEASE_MILLIS
+        now.since(self.renewed_at) > LOCK_LIFETIME_MILLIS
     }
 }
 
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn first_come_first_served_until_the_lease_ends() {
+    fn a_lock_stays_with_its_holder_until_it_expires() {
         check(
             &[
                 (0, "a", &[0, 1]),
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn renewal_extends_the_lease() {
+    fn renewal_extends_the_lock() {
         check(&[(0, "a", &[0]), (50_000, "a", &[0]), (100_000, "b", &[0])], &[&[0], &[0], &[]]);
     }
 

@@ -202,11 +202,12 @@ impl Consumers {
         known.consume_type = data.consume_type;
         known.message_model = data.message_model;
         known.consume_from_where = data.consume_from_where;
-        let outdated = std::mem::replace(&mut known.fingerprint, heartbeat.fingerprint) != heartbeat.fingerprint;
+        let fingerprint_changed =
+            std::mem::replace(&mut known.fingerprint, heartbeat.fingerprint) != heartbeat.fingerprint;
         let joined = known.members.insert(connection, member).is_none();
         let resubscribed = !heartbeat.without_subscriptions && update_subscriptions(known, &data.subscription_data_set);
         let changed = if joined || resubscribed { self.members_to_notify([group]) } else { ChangedGroups::default() };
-        (changed, outdated)
+        (changed, fingerprint_changed)
     }
 
     /// Removes a connection from one consumer group and returns the members to notify.

@@ -5,12 +5,12 @@
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
-use crate::broker::testing::{Bench, command, shown};
+use crate::broker::testing::{TestBroker, command, response_parts};
 use crate::protocol::codes::request::*;
 use crate::remoting::ConnectionId;
 
 /// Returns the connections notified of a change to group `g` since the last call.
-fn notified(bench: &mut Bench) -> Vec<u64> {
+fn notified(broker: &mut TestBroker) -> Vec<u64> {
     let notified_connection = |action: Action| match action {
         Action::NotifyClient { to, command } if command.code == NOTIFY_CONSUMER_IDS_CHANGED => {
             assert_eq!((command.ext.get("consumerGroup"), command.is_oneway()), (Some("g"), true));
@@ -18,60 +18,62 @@ fn notified(bench: &mut Bench) -> Vec<u64> {
         }
         _ => None,
     };
-    bench.outside.drain(..).filter_map(notified_connection).collect()
+    broker.recorded_actions.drain(..).filter_map(notified_connection).collect()
 }
 
 #[test]
 fn members_are_notified_of_group_changes() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    let response = bench.beat(1, "g", &["t"]);
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    let response = broker.heartbeat(1, "g", &["t"]);
     assert_eq!(response.ext.get("IS_SUPPORT_HEART_BEAT_V2"), Some("true"));
     assert!(
-        bench.machine.core.metadata.topics.get("%RETRY%g").is_some()
-            && bench.machine.core.metadata.groups.get("g").is_some()
+        broker.machine.core.metadata.topics.get("%RETRY%g").is_some()
+            && broker.machine.core.metadata.groups.get("g").is_some()
     );
-    assert_eq!(notified(&mut bench), [1]);
-    bench.beat(1, "g", &["t"]);
-    assert!(notified(&mut bench).is_empty());
-    bench.beat(2, "g", &["t"]);
-    assert_eq!(notified(&mut bench), [1, 2]);
-    let ids = bench.ask(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
+    assert_eq!(notified(&mut broker), [1]);
+    broker.heartbeat(1, "g", &["t"]);
+    assert!(notified(&mut broker).is_empty());
+    broker.heartbeat(2, "g", &["t"]);
+    assert_eq!(notified(&mut broker), [1, 2]);
+    let ids = broker.call(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
     assert_eq!(ids.body.to_bytes(), r#"{"consumerIdList":["client-1","client-2"]}"#.as_bytes());
-    bench.event(Event::ConnectionClosed(ConnectionId(2)));
-    assert_eq!(notified(&mut bench), [1]);
-    let id = bench.send(command(
+    broker.handle_event(Event::ConnectionClosed(ConnectionId(2)));
+    assert_eq!(notified(&mut broker), [1]);
+    let id = broker.send(command(
         UNREGISTER_CLIENT,
         &[("clientID", "client-1"), ("consumerGroup", "g"), ("producerGroup", "p")],
         "",
     ));
-    assert_eq!(bench.answer(id).unwrap().code, 0);
-    assert_eq!(bench.ask(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "").code, 1);
-    assert_eq!(bench.snapshot().producers, []);
+    assert_eq!(broker.take_response(id).unwrap().code, 0);
+    assert_eq!(broker.call(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "").code, 1);
+    assert_eq!(broker.snapshot().producers, []);
 }
 
 #[test]
 fn clients_without_heartbeats_are_disconnected() {
-    let mut bench = Bench::new();
-    bench.beat(1, "g", &["t"]);
-    bench.pass(110_000);
-    bench.beat(2, "g", &["t"]);
-    bench.outside.clear();
-    bench.pass(20_000);
-    let closed =
-        bench.outside.iter().any(|action| matches!(action, Action::Disconnect { connection: ConnectionId(1), .. }));
+    let mut broker = TestBroker::new();
+    broker.heartbeat(1, "g", &["t"]);
+    broker.advance_millis(110_000);
+    broker.heartbeat(2, "g", &["t"]);
+    broker.recorded_actions.clear();
+    broker.advance_millis(20_000);
+    let closed = broker
+        .recorded_actions
+        .iter()
+        .any(|action| matches!(action, Action::Disconnect { connection: ConnectionId(1), .. }));
     assert!(closed);
-    assert_eq!(notified(&mut bench), [2]);
+    assert_eq!(notified(&mut broker), [2]);
 }
 
 #[test]
 fn locks_are_granted_once() {
-    let mut bench = Bench::new();
+    let mut broker = TestBroker::new();
     let mut check = |client: &str, code: i32, expected: &str| {
         let body = format!(
             r#"{{"clientId":"{client}","consumerGroup":"g","mqSet":[{{"brokerName":"b","queueId":0,"topic":"t"}}]}}"#
         );
-        let response = bench.ask(code, &[], &body);
+        let response = broker.call(code, &[], &body);
         assert_eq!((response.code, response.body.to_bytes().as_ref()), (0, expected.as_bytes()), "{client}");
     };
     let granted = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
@@ -81,7 +83,7 @@ fn locks_are_granted_once() {
     check("a", LOCK_BATCH_MQ, granted);
     check("a", UNLOCK_BATCH_MQ, "");
     check("b", LOCK_BATCH_MQ, granted);
-    assert_eq!(bench.ask(LOCK_BATCH_MQ, &[], "{").code, 1);
+    assert_eq!(broker.call(LOCK_BATCH_MQ, &[], "{").code, 1);
 }
 
 #[test]
@@ -89,7 +91,7 @@ fn check_client_config_validates_the_filter_expression() {
     let check = |lines: &str, kind: &str, expression: &str, expected: (i32, &str)| {
         let subscription = format!(r#"{{"topic":"t","expressionType":"{kind}","subString":"{expression}"}}"#);
         let body = format!(r#"{{"clientId":"a","group":"g","subscriptionData":{subscription}}}"#);
-        let (code, remark, _) = shown(&Bench::with(lines).ask(CHECK_CLIENT_CONFIG, &[], &body));
+        let (code, remark, _) = response_parts(&TestBroker::with_config(lines).call(CHECK_CLIENT_CONFIG, &[], &body));
         assert!(code == expected.0 && remark.contains(expected.1), "{lines} {kind} {expression}: {code} {remark}");
     };
     check("", "TAG", "a || b", (0, ""));

@@ -165,23 +165,23 @@ impl Core {
         delays.load(time, loaded.delay_offsets.as_deref(), range).map_err(in_file(ConfigFile::DelayOffsets))?;
         let unique_ids = UniqueIds::new(config.addresses.client, seed);
         let initial_end = view.log_range().1;
-        let participation = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
+        let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
         let ha = Leadership {
-            divergence: new_divergence_detector(&config, &participation, initial_end),
-            group: participation,
+            divergence: new_divergence_detector(&config, &group_state, initial_end),
+            group: group_state,
             log: ReplicatedLog::new(EpochLog::new(loaded.epochs.clone(), EpochSeed::new(now, seed))),
             replica: None,
             links: ReplicationLinks::default(),
             catch_up: CatchUp::default(),
             queue_ends: QueueEndsFetcher::default(),
             next_offsets_record_at: time.steady,
-            leaving: None,
+            pending_shutdown: None,
             initial_end,
         };
         let responses = PendingResponses {
             waiters: DurabilityWaiters::default(),
             slave_sync: SlaveSyncWaiters::default(),
-            files: Persistence::new(time.steady),
+            metadata_writes: Persistence::new(time.steady),
             config_file: ConfigFileWrites::default(),
         };
         Ok(Core {
@@ -239,7 +239,7 @@ impl Core {
             Event::MetadataChanged(records) => self.on_metadata_changes_dispatched(now, &records, actions),
             Event::Persisted { file, result } => {
                 self.metadata.uncommitted.on_write_finished(file, result.is_ok());
-                self.responses.files.on_persisted(self.turn.time.steady, file, result, actions);
+                self.responses.metadata_writes.on_persisted(self.turn.time.steady, file, result, actions);
             }
             Event::ConfigWritten { result } => self.responses.config_file.on_written(result, actions),
             Event::Replication(incoming) => self.on_replication(now, incoming, actions),
@@ -308,20 +308,20 @@ impl Core {
             AfterAppend::Reply { reply, push_result, durability } => {
                 self.on_reply_stored(elapsed, (&reply, push_result, durability), result, actions);
             }
-            AfterAppend::SendBack { to, group, topic, is_dead_letter: dead, durability } => match result {
+            AfterAppend::SendBack { to, group, topic, is_dead_letter, durability } => match result {
                 Ok(appended) => {
-                    self.stats.record_send_back(self.turn.time.steady, &topic, &group, dead);
-                    let after = match durability.is_immediate() {
+                    self.stats.record_send_back(self.turn.time.steady, &topic, &group, is_dead_letter);
+                    let gate = match durability.is_immediate() {
                         true => ResponseGate::Immediate,
                         false => ResponseGate::Stored { durability, end: appended.end },
                     };
-                    if after == ResponseGate::Immediate {
+                    if gate == ResponseGate::Immediate {
                         self.stats.record_put_latency(elapsed);
                     }
-                    self.respond(to, GatedResponse { response: ok(), gate: after }, actions);
+                    self.respond(to, GatedResponse { response: ok(), gate }, actions);
                 }
                 Err(error) => {
-                    if dead {
+                    if is_dead_letter {
                         warn_dead_letter_failed(&self.turn, &topic, &group, &error);
                     }
                     actions.push(Action::Reply { to, response: error.to_response() });
@@ -409,7 +409,7 @@ impl Core {
             self.next_response_deadline(),
             self.ha.log.epoch_log.next_deadline(),
             self.ha.group.slaves.next_deadline(),
-            self.responses.files.next_deadline(
+            self.responses.metadata_writes.next_deadline(
                 self.consumption.offsets.is_dirty(),
                 self.schedule.delays.is_dirty(),
                 &self.turn.config,
@@ -480,7 +480,7 @@ impl Core {
                         actions,
                     )
                 });
-                (send_back.to(), outcome)
+                (send_back.request_id(), outcome)
             }
             AfterRecord::ConsumeDirectly { to, client, command } => {
                 (to, on_consume_directly_record(to, client, *command, record, actions))
@@ -586,6 +586,6 @@ impl Core {
         actions.extend(inactive.into_iter().map(|connection| Action::Disconnect { connection, reason }));
         self.lite.housekeeping(&self.turn);
         self.clients.locks.expire(now);
-        self.pop.remove_idle_subscriptions();
+        self.pop.remove_idle_poll_queues();
     }
 }

@@ -36,7 +36,7 @@ use crate::broker::ha::replication::handler::slave::{ReplicationError, apply_rep
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::pop;
 use crate::broker::scheduled::timer::handler::dequeue::timer_delivery;
-use crate::broker::send::handler::fast_path::{AcceptedSend, PlainSend};
+use crate::broker::send::handler::fast_path::{AcceptedSend, FastPathSend};
 
 /// A disk write that must complete before a metadata file is written.
 pub type PrePersistHook = Box<dyn FnOnce(&dyn Disk) -> Result<(), store::Error> + Send>;
@@ -94,7 +94,7 @@ pub enum Input {
 pub struct Inputs {
     raft_events: Vec<raft::Event>,
     internal: Vec<Input>,
-    client_events: VecDeque<(Event, Option<Box<PlainSend>>)>,
+    client_events: VecDeque<(Event, Option<Box<FastPathSend>>)>,
     must_yield: bool,
 }
 
@@ -117,7 +117,7 @@ impl Inputs {
         match input {
             Input::Event(Event::Raft(event)) => self.raft_events.push(event),
             Input::Event(Event::Request { id, client, command }) => {
-                let fast_path = PlainSend::prepare(&command, client.remote);
+                let fast_path = FastPathSend::prepare(&command, client.remote);
                 self.push_prepared(Event::Request { id, client, command }, fast_path);
             }
             Input::Event(event @ Event::ConnectionClosed(_)) => self.client_events.push_back((event, None)),
@@ -126,7 +126,7 @@ impl Inputs {
     }
 
     /// Adds a request for which another task has already run `FastPathSend::prepare`.
-    pub fn push_prepared(&mut self, request: Event, fast_path: Option<Box<PlainSend>>) {
+    pub fn push_prepared(&mut self, request: Event, fast_path: Option<Box<FastPathSend>>) {
         self.client_events.push_back((request, fast_path));
     }
 }
@@ -147,7 +147,7 @@ pub struct Machine {
 #[derive(Default)]
 struct Scratch {
     actions: Vec<Action>,
-    spare: Vec<Action>,
+    spare_actions: Vec<Action>,
     batch: Vec<PendingAppend>,
 }
 
@@ -200,7 +200,7 @@ impl Machine {
             && let Some((mut event, fast_path)) = inputs.client_events.pop_front()
         {
             if let (Event::Request { id, command, .. }, Some(fast_path)) = (&mut event, fast_path)
-                && let Some(accepted) = self.core.send_plain(now, *id, fast_path, command)
+                && let Some(accepted) = self.core.accept_fast_path_send(now, *id, fast_path, command)
             {
                 actions.push(Action::AppendFastPath(accepted));
             } else {
@@ -237,9 +237,9 @@ impl Machine {
                 let (core, store) = (&mut self.core, &mut self.store);
                 let (done, _) =
                     host.write(LogWrite::Replicated, || apply_replication((core, store), now, incoming, actions));
-                if let Err(rejected_frames) = done {
+                if let Err(error) = done {
                     self.rejected_frames += 1;
-                    if let ReplicationError::Fatal(reason) = rejected_frames {
+                    if let ReplicationError::Fatal(reason) = error {
                         self.failure = Some(reason);
                     }
                 }
@@ -315,7 +315,7 @@ impl Machine {
 
     fn execute_all(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
         while !actions.is_empty() {
-            let mut current = std::mem::replace(actions, std::mem::take(&mut self.scratch.spare));
+            let mut current = std::mem::replace(actions, std::mem::take(&mut self.scratch.spare_actions));
             for action in current.drain(..) {
                 match action {
                     Action::Append { messages, then } => {
@@ -333,7 +333,7 @@ impl Machine {
                     action => self.execute(action, host),
                 }
             }
-            self.scratch.spare = current;
+            self.scratch.spare_actions = current;
             if !self.scratch.batch.is_empty() {
                 self.append(now, actions, host);
             }
@@ -359,7 +359,7 @@ impl Machine {
         for (pending, result) in batch.drain(..).zip(results) {
             match pending {
                 PendingAppend::Messages(_, then) => core.on_appended(now, elapsed, then, result, actions),
-                PendingAppend::FastPath(send) => core.on_plain_appended(elapsed, send, result, actions),
+                PendingAppend::FastPath(send) => core.on_fast_path_appended(elapsed, send, result, actions),
             }
         }
     }
@@ -385,7 +385,7 @@ impl Machine {
     /// The store must first know the queue offsets of all existing records. The log must also be flushed: if a power
     /// failure cut the log before the start of the new epoch, the epoch would be lost and its number reused.
     fn try_become_leader(&mut self, now: Now) -> bool {
-        let became_leader = self.core.ha.waits_to_lead()
+        let became_leader = self.core.ha.is_awaiting_promotion()
             && self.store.lead()
             // DLedger need not wait for the flush, because a Raft term is never reused.
             && (self.core.ha.dledger_member().is_some() || self.store.flushed() == self.store.written());

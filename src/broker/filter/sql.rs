@@ -142,9 +142,9 @@ impl SqlSearch {
 
 /// Returns whether a read moved past at least one message, matching or not.
 fn has_advanced(read: &ReadResult, from: QueueOffset) -> bool {
-    let is_inside =
+    let is_within_queue =
         matches!(read.status, GetStatus::Found | GetStatus::NoMatchedMessage | GetStatus::MessageWasRemoving);
-    is_inside && read.next > from
+    is_within_queue && read.next > from
 }
 
 fn filtered_batch(last: ReadResult, records: Vec<u8>, lengths: Vec<usize>) -> ReadBatch {

@@ -6,7 +6,7 @@
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::filter::budget::FilterBudget;
-use crate::broker::testing::{Bench, command, send_fields};
+use crate::broker::testing::{TestBroker, command, send_fields};
 use crate::protocol::codes::request::{NOTIFICATION, POP_MESSAGE, PULL_MESSAGE, SEND_MESSAGE_V2};
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
@@ -24,18 +24,18 @@ fn shops_expression(first: usize) -> String {
     (first..first + TERMS).map(|shop| format!("shop='s{shop:04}'")).collect::<Vec<_>>().join(" OR ")
 }
 
-fn broker() -> Bench {
-    let mut bench = Bench::with("enablePropertyFilter = true");
-    bench.create_topic("t");
-    bench.create_group("g");
-    bench
+fn broker_with_sql_enabled() -> TestBroker {
+    let mut broker = TestBroker::with_config("enablePropertyFilter = true");
+    broker.create_topic("t");
+    broker.create_group("g");
+    broker
 }
 
 /// Stores one message for each name, with that name as its `shop` property, all in a single turn.
-fn produce<'s>(bench: &mut Bench, shop_names: impl Iterator<Item = &'s str>) {
+fn produce<'s>(broker: &mut TestBroker, shop_names: impl Iterator<Item = &'s str>) {
     let send = |shop| command(SEND_MESSAGE_V2, &send_fields("t", "0", &format!("shop\u{1}{shop}\u{2}")), "m");
-    bench.send_together(&shop_names.map(send).collect::<Vec<_>>(), true);
-    assert!(bench.replies.iter().all(|(_, response)| response.code == 0));
+    broker.send_together(&shop_names.map(send).collect::<Vec<_>>(), true);
+    assert!(broker.replies.iter().all(|(_, response)| response.code == 0));
 }
 
 /// Builds a long-polling pull, POP or notification request with an SQL92 filter. Only a pull uses the start offset
@@ -72,18 +72,18 @@ fn offsets(response: &Command) -> Vec<i64> {
 fn a_long_expression_is_evaluated_in_many_short_reads() {
     for code in [PULL_MESSAGE, POP_MESSAGE, NOTIFICATION] {
         for is_held in [false, true] {
-            let mut bench = broker();
-            let held: Option<RequestId> = is_held.then(|| bench.send(consume_request(code, 0, &shops_expression(0))));
-            let reads = bench.reads;
-            produce(&mut bench, std::iter::repeat_n("other", BACKLOG).chain(["s2999"]));
-            let id = held.unwrap_or_else(|| bench.send(consume_request(code, 0, &shops_expression(0))));
+            let mut broker = broker_with_sql_enabled();
+            let held: Option<RequestId> = is_held.then(|| broker.send(consume_request(code, 0, &shops_expression(0))));
+            let reads = broker.reads;
+            produce(&mut broker, std::iter::repeat_n("other", BACKLOG).chain(["s2999"]));
+            let id = held.unwrap_or_else(|| broker.send(consume_request(code, 0, &shops_expression(0))));
 
-            let response = bench.answer(id).expect("the last message matches");
+            let response = broker.take_response(id).expect("the last message matches");
             match code {
                 NOTIFICATION => assert_eq!(response.ext.get("hasMsg"), Some("true")),
                 _ => assert_eq!(offsets(&response), [BACKLOG as i64]),
             }
-            let reads = bench.reads - reads;
+            let reads = broker.reads - reads;
             assert!(BACKLOG * TERMS / reads <= READ_COMPARISONS_MAX, "code {code}, held {is_held}: {reads} reads");
         }
     }
@@ -92,12 +92,12 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
 #[test]
 fn a_read_that_ends_within_a_batch_skips_and_repeats_nothing() {
     for code in [PULL_MESSAGE, POP_MESSAGE] {
-        let mut bench = broker();
-        produce(&mut bench, ["s0001", "other", "s0002"].into_iter().cycle().take(60));
+        let mut broker = broker_with_sql_enabled();
+        produce(&mut broker, ["s0001", "other", "s0002"].into_iter().cycle().take(60));
         let (mut received, mut from) = (Vec::new(), 0);
         loop {
-            let id = bench.send(consume_request(code, from, &shops_expression(0)));
-            let Some(response) = bench.answer(id) else { break };
+            let id = broker.send(consume_request(code, from, &shops_expression(0)));
+            let Some(response) = broker.take_response(id) else { break };
             received.extend(offsets(&response));
             from = response.ext.get("nextBeginOffset").map_or(0, |next| next.parse().unwrap());
         }
@@ -107,9 +107,9 @@ fn a_read_that_ends_within_a_batch_skips_and_repeats_nothing() {
 
 #[test]
 fn a_message_that_exceeds_the_budget_alone_is_evaluated_on_the_io_pool() {
-    let mut bench = broker();
-    produce(&mut bench, [&*"x".repeat(30_000)].into_iter());
-    let bytes = bench.machine.store.view().record_at(PhysicalOffset(0), ReadMode::Blocking).unwrap().unwrap();
+    let mut broker = broker_with_sql_enabled();
+    produce(&mut broker, [&*"x".repeat(30_000)].into_iter());
+    let bytes = broker.machine.store.view().record_at(PhysicalOffset(0), ReadMode::Blocking).unwrap().unwrap();
     let record = RecordView::parse(&bytes, BodyCrc::Check).unwrap();
     let filter = Filter::parse(&["shop CONTAINS 'y'"; 100].join(" OR ")).unwrap();
 
@@ -123,16 +123,16 @@ fn a_message_that_exceeds_the_budget_alone_is_evaluated_on_the_io_pool() {
 fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
     const REQUESTS: usize = 8;
     for code in [PULL_MESSAGE, POP_MESSAGE] {
-        let mut bench = broker();
+        let mut broker = broker_with_sql_enabled();
         // An invalid expression is never cached, and is rejected in the turn that parses it.
         let invalid: Vec<_> =
             (0..REQUESTS).map(|first| consume_request(code, 0, &(shops_expression(first) + " OR"))).collect();
-        bench.send_together(&invalid, true);
-        assert_eq!(bench.yields, REQUESTS);
-        assert_eq!(bench.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [23; REQUESTS]);
-        assert!(bench.replies.is_sorted_by_key(|(id, _)| *id));
+        broker.send_together(&invalid, true);
+        assert_eq!(broker.yields, REQUESTS);
+        assert_eq!(broker.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [23; REQUESTS]);
+        assert!(broker.replies.is_sorted_by_key(|(id, _)| *id));
 
-        bench.send_together(&vec![consume_request(code, 0, &shops_expression(0)); REQUESTS], true);
-        assert_eq!(bench.yields, REQUESTS + 1, "a known expression is not parsed again");
+        broker.send_together(&vec![consume_request(code, 0, &shops_expression(0)); REQUESTS], true);
+        assert_eq!(broker.yields, REQUESTS + 1, "a known expression is not parsed again");
     }
 }

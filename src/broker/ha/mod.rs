@@ -53,7 +53,7 @@ pub struct Leadership {
     /// When the leader of a DLedger group may append the next consumer offset record.
     pub(super) next_offsets_record_at: Moment,
     /// Set while a DLedger member is shutting down.
-    pub(super) leaving: Option<PendingShutdown>,
+    pub(super) pending_shutdown: Option<PendingShutdown>,
     /// The end of the commit log at startup.
     pub(super) initial_end: PhysicalOffset,
 }

@@ -31,14 +31,14 @@ use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
 #[derive(Debug, Default)]
 pub(super) struct InheritedHandles {
     /// Handles with an earlier pop time are inherited. If this is `None`, no handle counts as inherited.
-    before: Option<Millis>,
+    issued_before: Option<Millis>,
     /// Groups whose offsets were reset after the restart or failover.
     reset_groups: BTreeSet<Arc<str>>,
 }
 
 impl InheritedHandles {
-    pub(super) fn before(time: Millis) -> InheritedHandles {
-        InheritedHandles { before: Some(time), reset_groups: BTreeSet::new() }
+    pub(super) fn issued_before(time: Millis) -> InheritedHandles {
+        InheritedHandles { issued_before: Some(time), reset_groups: BTreeSet::new() }
     }
 
     pub(super) fn on_offset_reset(&mut self, group: &Arc<str>) {
@@ -46,7 +46,7 @@ impl InheritedHandles {
     }
 
     fn includes(&self, delivery: &Delivery) -> bool {
-        self.before.is_some_and(|before| delivery.pop_time < before)
+        self.issued_before.is_some_and(|before| delivery.pop_time < before)
     }
 
     fn is_valid(&self, delivery: &Delivery) -> bool {
@@ -82,7 +82,7 @@ impl Delivery {
 /// the handle belongs to a recreated lite topic.
 #[derive(Clone, Debug)]
 pub(super) struct InheritedAck {
-    to: RequestId,
+    request_id: RequestId,
     delivery: Delivery,
     serial: Option<u64>,
 }
@@ -112,7 +112,7 @@ impl Lite {
         to: RequestId,
         header: &AckRequest<'_>,
     ) -> Result<Option<Command>, Error> {
-        let group = LiteGroup::bound_to(context.catalogue, header.consumer_group, header.topic)?;
+        let group = LiteGroup::find_bound_to(context.catalogue, header.consumer_group, header.topic)?;
         let delivery =
             Delivery::new(context, &group, (header.topic, header.lite_topic), (header.offset, header.extra_info))?;
         let Delivery { pair, offset, pop_time } = &delivery;
@@ -131,7 +131,7 @@ impl Lite {
             return Err(stale_handle_error());
         }
         let serial = context.turn.view.lite_serial(&pair.topic);
-        context.effects.push(LiteEffect::Scan(Arc::new(InheritedAck { to, delivery, serial })));
+        context.effects.push(LiteEffect::Scan(Arc::new(InheritedAck { request_id: to, delivery, serial })));
         Ok(None)
     }
 
@@ -140,7 +140,7 @@ impl Lite {
     pub(super) fn acknowledge_inherited(
         &mut self,
         context: &mut LiteContext<'_>,
-        InheritedAck { to, delivery, serial }: InheritedAck,
+        InheritedAck { request_id: to, delivery, serial }: InheritedAck,
         is_same_message: Result<bool, String>,
     ) {
         let Delivery { pair, offset, .. } = &delivery;
@@ -166,7 +166,7 @@ impl Lite {
         command: &Command,
     ) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
-        let group = LiteGroup::bound_to(context.catalogue, header.consumer_group, header.topic)?;
+        let group = LiteGroup::find_bound_to(context.catalogue, header.consumer_group, header.topic)?;
         let Delivery { pair, offset, pop_time } =
             Delivery::new(context, &group, (header.topic, header.lite_topic), (header.offset, header.extra_info))?;
         let message = self

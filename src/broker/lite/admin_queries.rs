@@ -29,7 +29,7 @@ const LISTED_MAX: usize = 10_000;
 /// A partial response that a store read has to complete.
 #[derive(Debug)]
 struct AdminQueryScan {
-    to: RequestId,
+    request_id: RequestId,
     body: Value,
     lookup: PendingLookup,
 }
@@ -65,7 +65,7 @@ impl Lite {
                 return Ok(Some(ok()));
             }
         };
-        context.effects.push(LiteEffect::Scan(Arc::new(AdminQueryScan { to, body, lookup })));
+        context.effects.push(LiteEffect::Scan(Arc::new(AdminQueryScan { request_id: to, body, lookup })));
         Ok(None)
     }
 
@@ -90,7 +90,7 @@ impl Lite {
     }
 
     fn client_info(&self, context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result<Value, Error> {
-        let group = Arc::clone(LiteGroup::bound_to(context.catalogue, header.group, header.topic)?.name);
+        let group = Arc::clone(LiteGroup::find_bound_to(context.catalogue, header.group, header.topic)?.name);
         let mut body = json!({ "parentTopic": header.topic, "group": header.group, "clientId": header.client_id, "liteTopicCount": -1 });
         if let Some(subscriber) =
             self.subscriptions.subscribers.get(&LiteConsumer { group, client: header.client_id.into() })
@@ -203,11 +203,11 @@ impl Scan for AdminQueryScan {
                 add_lags(&mut body, lags, *top_k);
             }
         }
-        Ok(ReadOutcome::Response(self.to, Box::new(ok_json(&body))).into())
+        Ok(ReadOutcome::Response(self.request_id, Box::new(ok_json(&body))).into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        ReadOutcome::Response(self.to, Box::new(Error::Read { reason }.to_response())).into()
+        ReadOutcome::Response(self.request_id, Box::new(Error::Read { reason }.to_response())).into()
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) struct LiteGroup<'c> {
 }
 
 impl<'c> LiteGroup<'c> {
-    pub(super) fn bound_to(catalogue: &'c Catalogue, group: &str, topic: &str) -> Result<LiteGroup<'c>, Error> {
+    pub(super) fn find_bound_to(catalogue: &'c Catalogue, group: &str, topic: &str) -> Result<LiteGroup<'c>, Error> {
         let (name, config) = catalogue.group(group)?;
         if bound_topic(config) != Some(topic) {
             let reason = format!(

@@ -34,12 +34,12 @@ impl Evictions {
     }
 
     pub(super) fn add(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) {
-        self.change((consumer.clone(), Arc::clone(queue)), true);
+        self.set_and_record((consumer.clone(), Arc::clone(queue)), true);
     }
 
     pub(super) fn clear(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) {
         if self.contains(consumer, queue) {
-            self.change((consumer.clone(), Arc::clone(queue)), false);
+            self.set_and_record((consumer.clone(), Arc::clone(queue)), false);
         }
     }
 
@@ -48,12 +48,12 @@ impl Evictions {
         let keys = self.sequences.range((consumer.clone(), Arc::default())..).map(|(key, _)| key);
         let ended: Vec<EvictionKey> =
             keys.take_while(|key| key.0 == *consumer).filter(|key| !is_still_listed(&key.1)).cloned().collect();
-        ended.into_iter().for_each(|key| self.change(key, false));
+        ended.into_iter().for_each(|key| self.set_and_record(key, false));
     }
 
     pub(super) fn clear_group(&mut self, group: &str) {
         let ended: Vec<EvictionKey> = self.sequences.keys().filter(|key| *key.0.group == *group).cloned().collect();
-        ended.into_iter().for_each(|key| self.change(key, false));
+        ended.into_iter().for_each(|key| self.set_and_record(key, false));
     }
 
     pub(super) fn take_pending_lines(&mut self) -> Vec<String> {
@@ -69,7 +69,7 @@ impl Evictions {
         }
     }
 
-    fn change(&mut self, key: EvictionKey, is_evicted: bool) {
+    fn set_and_record(&mut self, key: EvictionKey, is_evicted: bool) {
         self.pending_lines.push(serde_json::json!([is_evicted, &*key.0.group, &*key.0.client, &*key.1]).to_string());
         self.set(key, is_evicted);
     }

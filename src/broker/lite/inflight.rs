@@ -74,7 +74,7 @@ pub(super) struct QueueLease {
     /// The offset after the last message of the batch.
     pub(super) end: QueueOffset,
     /// The poll that received the batch. `client` is the client that sent the poll.
-    pub(super) poll: RequestId,
+    pub(super) poll_id: RequestId,
     pub(super) client: Arc<str>,
 }
 

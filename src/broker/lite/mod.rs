@@ -107,7 +107,7 @@ impl Lite {
         if is_serving {
             let now = context.turn.time;
             self.journal = journal::Journal::begin(&context.turn.view, now.steady);
-            self.inherited = ack::InheritedHandles::before(self.leases.clock.read(now.wall));
+            self.inherited = ack::InheritedHandles::issued_before(self.leases.clock.read(now.wall));
             self.replay(context);
         }
     }
@@ -117,9 +117,10 @@ impl Lite {
         let is_selected = |candidate: ConnectionId| connection.is_none_or(|closed| closed == candidate);
         self.polls.release(context, |_, poll| is_selected(poll.connection));
         for request in self.deferred.extract_if(.., |request| is_selected(request.connection)) {
-            context
-                .effects
-                .push(LiteEffect::Reply { to: request.to, response: not_serving_error(context.turn).to_response() });
+            context.effects.push(LiteEffect::Reply {
+                to: request.request_id,
+                response: not_serving_error(context.turn).to_response(),
+            });
         }
     }
 

@@ -37,13 +37,13 @@ const POLL_GRACE_MILLIS: i64 = 1_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct LitePoll {
-    pub(super) to: RequestId,
+    pub(super) request_id: RequestId,
     pub(super) connection: ConnectionId,
     pub(super) topic: Arc<str>,
     pub(super) messages_max: usize,
     pub(super) invisible_millis: i64,
     pub(super) deadline: Moment,
-    pub(super) attempt: Option<String>,
+    pub(super) attempt_id: Option<String>,
 }
 
 impl LitePoll {
@@ -73,8 +73,8 @@ impl SuspendedPolls {
     }
 
     fn insert(&mut self, consumer: &LiteConsumer, poll: LitePoll) {
-        self.by_deadline.insert((poll.deadline, poll.to), consumer.clone());
-        self.waiting.insert((consumer.clone(), Some(poll.to)), poll);
+        self.by_deadline.insert((poll.deadline, poll.request_id), consumer.clone());
+        self.waiting.insert((consumer.clone(), Some(poll.request_id)), poll);
     }
 
     /// Removes and returns a consumer's newest poll. A client that polls again may have abandoned its older polls.
@@ -82,7 +82,7 @@ impl SuspendedPolls {
         let keys = self.waiting.range((consumer.clone(), None)..).map(|(key, _)| key);
         let key = keys.take_while(|key| key.0 == *consumer).last()?.clone();
         let poll = self.waiting.remove(&key)?;
-        self.by_deadline.remove(&(poll.deadline, poll.to));
+        self.by_deadline.remove(&(poll.deadline, poll.request_id));
         Some(poll)
     }
 
@@ -102,7 +102,7 @@ impl SuspendedPolls {
         should_release: impl Fn(&LiteConsumer, &LitePoll) -> bool,
     ) {
         for (_, poll) in self.waiting.extract_if(.., |(consumer, _), poll| should_release(consumer, poll)) {
-            self.by_deadline.remove(&(poll.deadline, poll.to));
+            self.by_deadline.remove(&(poll.deadline, poll.request_id));
             respond_empty(context, &poll);
         }
     }
@@ -110,7 +110,7 @@ impl SuspendedPolls {
 
 fn respond_empty(context: &mut LiteContext<'_>, poll: &LitePoll) {
     let response = poll.response(response::POLLING_TIMEOUT, context.turn.time.wall, None);
-    context.effects.push(LiteEffect::Reply { to: poll.to, response });
+    context.effects.push(LiteEffect::Reply { to: poll.request_id, response });
 }
 
 /// A read of the messages leased to a poll. Each entry of `queues` is (queue and group, first offset, message count).
@@ -160,9 +160,9 @@ impl Lite {
         let now = context.turn.time;
         if let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer) {
             (subscriber.connection, subscriber.last_contact) = (poll.connection, now);
-            if let Some(lost) = subscriber.attempt.take_if(|last| Some(&last.id) == poll.attempt.as_ref()) {
+            if let Some(lost) = subscriber.attempt.take_if(|last| Some(&last.id) == poll.attempt_id.as_ref()) {
                 for pair in &lost.pairs {
-                    self.change_lease(context, pair, Some(lost.poll), |lease| lease.suspend(now.steady));
+                    self.change_lease(context, pair, Some(lost.poll_id), |lease| lease.suspend(now.steady));
                 }
             }
         }
@@ -186,12 +186,12 @@ impl Lite {
             && let Some(consumer) = self.subscriptions.woken_consumers.pop_first()
         {
             while let Some(poll) = self.polls.take(&consumer) {
-                let grant = self.lease_messages(context, consumer.clone(), poll, examined_limit);
-                if grant.queues.is_empty() {
-                    self.polls.insert(&consumer, grant.poll);
+                let leased_read = self.lease_messages(context, consumer.clone(), poll, examined_limit);
+                if leased_read.queues.is_empty() {
+                    self.polls.insert(&consumer, leased_read.poll);
                     break;
                 }
-                context.effects.push(LiteEffect::Scan(Arc::new(grant)));
+                context.effects.push(LiteEffect::Scan(Arc::new(leased_read)));
             }
             if self.examined_queues == examined_limit {
                 self.subscriptions.woken_consumers.insert(consumer);
@@ -216,12 +216,12 @@ impl Lite {
     ) -> LeasedRead {
         let (now, mut capacity, mut queues) = (context.turn.time, poll.messages_max, Vec::new());
         let pop_time = self.leases.clock.read(now.wall);
-        let Some(hints) = self.subscriptions.ready_queues_for(&consumer, &poll.topic) else {
+        let Some(ready_queues) = self.subscriptions.ready_queues_for(&consumer, &poll.topic) else {
             return LeasedRead { consumer, poll, queues };
         };
         while capacity > 0
             && self.examined_queues < examined_limit
-            && let Some(topic) = hints.take()
+            && let Some(topic) = ready_queues.take()
         {
             self.examined_queues += 1;
             let pair = TopicGroup { topic, group: Arc::clone(&consumer.group) };
@@ -231,15 +231,15 @@ impl Lite {
                 continue;
             };
             if *lite::topic_of(&pair.topic) != *poll.topic || !commit_start_offset(context, &pair, from) {
-                hints.defer(pair.topic);
+                ready_queues.defer(pair.topic);
                 continue;
             }
-            let before = self.leases.remove(&pair).filter(|lease| from < lease.end);
+            let previous_lease = self.leases.remove(&pair).filter(|lease| from < lease.end);
             // If the first message of a batch was not acknowledged, the batch is redelivered without any later
             // messages, so that none of them overtakes it.
-            let end = before.as_ref().map_or(end, |lease| lease.end.min(end));
-            let hold = |offset| {
-                let earlier = before.iter().flat_map(|lease| &lease.unacked).find(|held| held.offset == offset);
+            let end = previous_lease.as_ref().map_or(end, |lease| lease.end.min(end));
+            let to_in_flight = |offset| {
+                let earlier = previous_lease.iter().flat_map(|lease| &lease.unacked).find(|held| held.offset == offset);
                 InFlightMessage {
                     offset,
                     deliveries: earlier.map_or(0, |held| held.deliveries).saturating_add(1),
@@ -248,31 +248,37 @@ impl Lite {
                     last_pop_time: pop_time,
                 }
             };
-            let held: Vec<InFlightMessage> = (from.0..end.0).take(capacity).map(QueueOffset).map(hold).collect();
+            let held: Vec<InFlightMessage> =
+                (from.0..end.0).take(capacity).map(QueueOffset).map(to_in_flight).collect();
             let (count, end) = (held.len(), held.last().map_or(from, |last| last.offset + 1));
-            self.leases
-                .insert(&pair, QueueLease { unacked: held, end, poll: poll.to, client: Arc::clone(&consumer.client) });
+            self.leases.insert(
+                &pair,
+                QueueLease { unacked: held, end, poll_id: poll.request_id, client: Arc::clone(&consumer.client) },
+            );
             capacity -= count;
             queues.push((pair, from, count));
         }
-        if let Some(id) = poll.attempt.clone().filter(|_| !queues.is_empty())
+        if let Some(id) = poll.attempt_id.clone().filter(|_| !queues.is_empty())
             && let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer)
         {
-            subscriber.attempt =
-                Some(PollAttempt { id, poll: poll.to, pairs: queues.iter().map(|(pair, ..)| pair.clone()).collect() });
+            subscriber.attempt = Some(PollAttempt {
+                id,
+                poll_id: poll.request_id,
+                pairs: queues.iter().map(|(pair, ..)| pair.clone()).collect(),
+            });
         }
         LeasedRead { consumer, poll, queues }
     }
 
     /// Responds to a poll once its leased messages are read. The leases keep only the messages that are sent; the
     /// others no longer exist or did not fit in the response.
-    pub(super) fn on_pop_result(&mut self, context: &mut LiteContext<'_>, PopResult(grant, runs): PopResult) {
-        let (LeasedRead { consumer, poll, queues }, now) = (*grant, context.turn.time);
+    pub(super) fn on_pop_result(&mut self, context: &mut LiteContext<'_>, PopResult(leased_read, runs): PopResult) {
+        let (LeasedRead { consumer, poll, queues }, now) = (*leased_read, context.turn.time);
         // If lite topics were deleted during the read, it may have read a new queue of the same name.
         let may_be_stale = self.is_serving && !self.journal.is_replayed();
         if may_be_stale || runs.is_err() {
             for (pair, ..) in &queues {
-                self.change_lease(context, pair, Some(poll.to), |lease| lease.suspend(now.steady));
+                self.change_lease(context, pair, Some(poll.request_id), |lease| lease.suspend(now.steady));
             }
         }
         let runs = match runs {
@@ -284,13 +290,13 @@ impl Lite {
             Ok(runs) => runs,
             Err(reason) => {
                 let response = Error::Read { reason }.to_response();
-                return context.effects.push(LiteEffect::Reply { to: poll.to, response });
+                return context.effects.push(LiteEffect::Reply { to: poll.request_id, response });
             }
         };
         let pop_time = self.leases.clock.read(now.wall);
         let (mut body, mut counts) = (Vec::new(), Vec::new());
         for ((pair, ..), run) in queues.iter().zip(runs) {
-            self.change_lease(context, pair, Some(poll.to), |lease| {
+            self.change_lease(context, pair, Some(poll.request_id), |lease| {
                 lease.end = lease.end.min(run.next);
                 lease.unacked.retain_mut(|held| {
                     // Restart the invisible time, because backpressure on the connection may have delayed the read.
@@ -311,7 +317,7 @@ impl Lite {
         context.stats.delivered.add(now.steady, counts.len() as u64);
         let response =
             Command { body: body.into(), ..poll.response(response::SUCCESS, pop_time, Some(&counts.join(";"))) };
-        context.effects.push(LiteEffect::Reply { to: poll.to, response });
+        context.effects.push(LiteEffect::Reply { to: poll.request_id, response });
     }
 
     /// Applies `change` to a group's lease and updates the consumer offset to match. Does nothing if there is no lease,
@@ -323,7 +329,7 @@ impl Lite {
         poll_id: Option<RequestId>,
         change: impl FnOnce(&mut QueueLease),
     ) {
-        let is_selected = self.leases.get(pair).is_some_and(|lease| poll_id.is_none_or(|poll| poll == lease.poll));
+        let is_selected = self.leases.get(pair).is_some_and(|lease| poll_id.is_none_or(|poll| poll == lease.poll_id));
         let Some(mut lease) = is_selected.then(|| self.leases.remove(pair)).flatten() else { return };
         let before = lease.consumer_offset();
         change(&mut lease);

@@ -34,7 +34,7 @@ const CLIENT_ID_BYTES_MAX: usize = 1_024;
 /// A subscription request that has not received its response yet.
 #[derive(Clone, Debug)]
 pub(super) struct SubscriptionRequest {
-    pub(super) to: RequestId,
+    pub(super) request_id: RequestId,
     pub(super) connection: ConnectionId,
     pub(super) changes: Vec<LiteSubscription>,
     /// For each change, the offsets that correspond to its start timestamp. Empty until they have been looked up.
@@ -62,7 +62,7 @@ impl Scan for SubscriptionRequest {
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        ReadOutcome::Response(self.to, Box::new(Error::Read { reason }.to_response())).into()
+        ReadOutcome::Response(self.request_id, Box::new(Error::Read { reason }.to_response())).into()
     }
 }
 
@@ -86,7 +86,7 @@ impl Lite {
         });
         journal::write(context, LITE_EVICTIONS, self.evictions.take_pending_lines());
         let response = outcome.map_or_else(|error| error.to_response(), |()| ok());
-        context.effects.push(LiteEffect::Reply { to: request.to, response });
+        context.effects.push(LiteEffect::Reply { to: request.request_id, response });
     }
 
     fn change_subscription(
@@ -105,7 +105,7 @@ impl Lite {
             self.evictions.clear_client(&consumer, |_| false);
             return Ok(());
         }
-        let group = LiteGroup::bound_to(context.catalogue, &change.group, &change.topic)?;
+        let group = LiteGroup::find_bound_to(context.catalogue, &change.group, &change.topic)?;
         let mut queues = requested_queues(&group, change)?;
         let pair = |queue: &Arc<str>| TopicGroup { topic: Arc::clone(queue), group: Arc::clone(group.name) };
         if change.action == LiteAction::PartialRemove {

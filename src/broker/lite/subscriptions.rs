@@ -39,7 +39,7 @@ pub(super) struct Subscriber {
 /// A client's last poll that received messages, and the queues that they came from.
 pub(super) struct PollAttempt {
     pub(super) id: String,
-    pub(super) poll: RequestId,
+    pub(super) poll_id: RequestId,
     pub(super) pairs: Vec<TopicGroup>,
 }
 

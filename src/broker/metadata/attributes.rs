@@ -99,7 +99,7 @@ pub(super) fn alter_group(current: Option<&Attributes>, changes: &Attributes) ->
     apply(GROUP_ATTRIBUTES, current, changes)
 }
 
-fn apply(table: &[AttributeSpec], current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+fn apply(specs: &[AttributeSpec], current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     let mut altered = current.cloned().unwrap_or_default();
     for (signed_name, value) in changes {
         let (add, name) = match (signed_name.strip_prefix('+'), signed_name.strip_prefix('-')) {
@@ -112,7 +112,7 @@ fn apply(table: &[AttributeSpec], current: Option<&Attributes>, changes: &Attrib
         if changes.contains_key(&format!("{}{name}", if add { '-' } else { '+' })) {
             return Err(failed(format!("alter duplication key. key: {name}")));
         }
-        let spec = table.iter().find(|spec| spec.name == name);
+        let spec = specs.iter().find(|spec| spec.name == name);
         let spec = spec.ok_or_else(|| failed(format!("unsupported key: {name}")))?;
         if !add && current.is_none() {
             return Err(failed(format!("only add attribute is supported while creating topic. key: {name}")));

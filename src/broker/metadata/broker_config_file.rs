@@ -33,15 +33,20 @@ pub struct ConfigFileWrites {
 
 impl ConfigFileWrites {
     /// Queues the changes of one request for writing. Responds immediately if there is nothing to write to the file.
-    pub fn on_update(&mut self, to: RequestId, changes: Vec<Change>, effects: &mut dyn Effects<MetadataEffect>) {
+    pub fn on_update(
+        &mut self,
+        request_id: RequestId,
+        changes: Vec<Change>,
+        effects: &mut dyn Effects<MetadataEffect>,
+    ) {
         for change in changes.into_iter().filter(|change| change.file.is_some()) {
             self.unsaved.retain(|pending| pending.key != change.key);
             self.unsaved.push(change);
         }
         if self.unsaved.is_empty() {
-            effects.push(MetadataEffect::Reply { to, response: ok() });
+            effects.push(MetadataEffect::Reply { to: request_id, response: ok() });
         } else {
-            self.waiting_for_next_write.push(to);
+            self.waiting_for_next_write.push(request_id);
             self.start_write(effects);
         }
     }

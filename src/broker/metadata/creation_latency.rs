@@ -54,8 +54,8 @@ pub struct CreationLatency {
 
 impl CreationLatency {
     /// Starts timing a request.
-    pub fn on_request(&mut self, now: Moment, to: RequestId, creation: CreationKind) {
-        self.in_flight.insert(to, (creation, now));
+    pub fn on_request(&mut self, now: Moment, request_id: RequestId, creation: CreationKind) {
+        self.in_flight.insert(request_id, (creation, now));
     }
 
     /// Records the latency of each timed request that has a response in `responses`.
@@ -63,8 +63,8 @@ impl CreationLatency {
         if self.in_flight.is_empty() {
             return;
         }
-        for (to, response) in responses {
-            if let Some((creation, started_at)) = self.in_flight.remove(to) {
+        for (request_id, response) in responses {
+            if let Some((creation, started_at)) = self.in_flight.remove(request_id) {
                 let times = self.times.entry((creation, response.code == response::SUCCESS)).or_default();
                 times.add(now.since(started_at).max(0).unsigned_abs());
             }

@@ -154,8 +154,8 @@ pub trait Table {
 
     /// Reverts the newest uncommitted change, for example because its append failed or this broker stepped down.
     fn undo(&mut self, now: Millis) {
-        if let Some(step) = self.version_state_mut().undo_log.undo() {
-            self.set(&step.name, step.before);
+        if let Some(change) = self.version_state_mut().undo_log.undo() {
+            self.set(&change.name, change.before);
             self.mark_changed(now);
         }
     }

@@ -412,7 +412,7 @@ fn system_topics(config: &Broker) -> Vec<TopicConfig> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::testing::{START, broker};
+    use crate::broker::testing::{START, broker_config};
     use crate::protocol::ids::PhysicalOffset;
 
     fn topic(queues: i32) -> TopicConfig {
@@ -420,7 +420,7 @@ mod tests {
     }
 
     fn dledger_topics() -> Topics {
-        let mut topics = Topics::load(None, &broker(std::path::Path::new("/none"), ""), START).unwrap();
+        let mut topics = Topics::load(None, &broker_config(std::path::Path::new("/none"), ""), START).unwrap();
         topics.enable_undo_log(PhysicalOffset(0));
         topics
     }

@@ -48,8 +48,8 @@ impl Core {
     #[must_use]
     pub fn begin_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let now = now.wall;
-        let shown = self.stats.topics().filter(|(_, stats)| stats.has_own_series());
-        let mut topics: Vec<Arc<str>> = shown.map(|(topic, _)| Arc::clone(topic)).collect();
+        let with_own_series = self.stats.topics().filter(|(_, stats)| stats.has_own_series());
+        let mut topics: Vec<Arc<str>> = with_own_series.map(|(topic, _)| Arc::clone(topic)).collect();
         let changes = Some(self.metadata.topics.change_count());
         if std::mem::replace(&mut self.metrics_topic_revision, changes) != changes {
             topics.extend(self.metadata.topics.names().filter(|topic| self.stats.topic(topic).is_none()).cloned());
@@ -73,7 +73,7 @@ impl Core {
             failure: self.store_failure.clone(),
             accepts_messages: self.accepts_messages(),
             is_up: self.is_up(),
-            aggregated_series: self.stats.aggregated_series(),
+            aggregated_series: self.stats.aggregated_key_count(),
             topics: self.metadata.topics.len(),
             groups: self.metadata.groups.len(),
             incoming: incoming_of_other_topics(&self.metadata, &self.stats),
@@ -197,9 +197,9 @@ impl Core {
         }
         let default_offset = match group {
             // Broadcasting consumers store their own offsets, and so do some pull consumers.
-            Some(group) if group.message_model == MessageModel::Broadcasting => DefaultOffset::End,
+            Some(group) if group.message_model == MessageModel::Broadcasting => DefaultOffset::MaxOffset,
             Some(group) if group.consume_type == ConsumeType::ConsumeActively => DefaultOffset::Delivered,
-            _ => DefaultOffset::Start,
+            _ => DefaultOffset::NewGroupStart,
         };
         let is_lite_topic = *name != pair.topic;
         let is_lite = is_lite_topic || group.is_some_and(|group| group.message_model == MessageModel::LiteSelective);

@@ -71,11 +71,11 @@ pub(crate) struct GroupProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DefaultOffset {
     /// Where a new group starts: at the first message if none has expired, otherwise at the max offset.
-    Start,
+    NewGroupStart,
     /// The last delivered offset, for consumers that may store their offsets elsewhere.
     Delivered,
     /// The max offset, for consumers whose progress the broker cannot know.
-    End,
+    MaxOffset,
 }
 
 impl GroupProgress {
@@ -99,9 +99,9 @@ impl GroupProgress {
             let range = view.queue_range(topic, queue);
             let delivered = self.delivered.get(&queue).copied();
             let default_offset = match self.default_offset {
-                DefaultOffset::Start if range.min.0 == 0 => range.min,
+                DefaultOffset::NewGroupStart if range.min.0 == 0 => range.min,
                 DefaultOffset::Delivered => delivered.unwrap_or(range.max),
-                DefaultOffset::Start | DefaultOffset::End => range.max,
+                DefaultOffset::NewGroupStart | DefaultOffset::MaxOffset => range.max,
             };
             let consumed_offset =
                 self.committed.get(&queue).copied().unwrap_or(default_offset).max(range.min).min(range.max);

@@ -187,7 +187,7 @@ impl ConsumerOffsets {
 
     /// Returns the offset up to which messages were delivered, or the consumer offset if that is higher.
     #[must_use]
-    pub fn pull_position(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
+    pub fn pull_offset(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
         let key = TopicGroup::key(topic, group);
         let pulled = self.pulled.get(&key).and_then(|queues| queues.get(&queue)).copied();
         pulled.max(self.get(topic, group, queue))

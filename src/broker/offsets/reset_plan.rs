@@ -13,7 +13,7 @@ use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
 /// A target time at most this far in the past counts as "now". This allows for the connection setup of a tool and for a
 /// small clock skew.
-const NOW_WITHIN_MILLIS: i64 = 5_000;
+const NOW_TOLERANCE_MILLIS: i64 = 5_000;
 
 /// The target of an offset reset, as requested by the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub struct QueueReset {
 /// Returns the queues in which the reset is a skip, as ranges of queue ids. `moves` must be sorted by queue.
 #[must_use]
 pub fn skipped_queues(target: ResetTarget, moves: &[QueueReset], now: Millis) -> Vec<Range<i32>> {
-    let is_past = matches!(target, ResetTarget::Time(time) if time.plus(NOW_WITHIN_MILLIS) < now);
+    let is_past = matches!(target, ResetTarget::Time(time) if time.plus(NOW_TOLERANCE_MILLIS) < now);
     let is_to_end = !is_past && moves.iter().all(|reset| reset.to >= reset.end);
     let (any_back, any_forward) =
         (moves.iter().any(|reset| reset.to < reset.from), moves.iter().any(|reset| reset.to > reset.from));

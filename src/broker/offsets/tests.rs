@@ -213,12 +213,12 @@ fn offsets_of_lite_topics_do_not_outlive_their_deletion_in_a_copy() {
 
 #[test]
 fn a_record_does_not_hide_a_deletion_from_a_member_with_an_unlogged_lite_offset() {
-    let (mut former, mut leader) = (ConsumerOffsets::default(), ConsumerOffsets::default());
-    former.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
+    let (mut former_leader, mut leader) = (ConsumerOffsets::default(), ConsumerOffsets::default());
+    former_leader.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
     leader.set_change_logging(true);
     leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, QueueOffset(1));
-    former.apply(leader.take_unlogged(usize::MAX));
-    assert_eq!(former.lite_deletions(), QueueOffset(0));
+    former_leader.apply(leader.take_unlogged(usize::MAX));
+    assert_eq!(former_leader.lite_deletions(), QueueOffset(0));
 }
 
 #[test]

@@ -33,10 +33,10 @@ pub(super) struct ExpectedResponse {
 
 #[derive(Debug)]
 pub(super) struct HeldResponse {
-    pub(super) to: RequestId,
+    pub(super) request_id: RequestId,
     pub(super) response: Command,
     pub(super) service_id: u64,
-    pub(super) since: Moment,
+    pub(super) held_since: Moment,
     /// The time at which the response must be checked again even if no event occurs.
     pub(super) due: Moment,
 }

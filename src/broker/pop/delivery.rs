@@ -34,7 +34,7 @@ impl PopService {
         let reading = self
             .polls
             .get_mut(&topic_group)
-            .map(|subscription| std::mem::replace(&mut subscription.read_state, ReadState::Idle));
+            .map(|poll_queue| std::mem::replace(&mut poll_queue.read_state, ReadState::Idle));
         match batches {
             _ if reading != Some(ReadState::InProgress) => {}
             Ok(batches) => {
@@ -43,17 +43,18 @@ impl PopService {
             }
             Err(reason) => {
                 let (error, polls) = (Error::Read { reason }, self.polls.take(&topic_group, &|_| true));
-                cx.effects
-                    .extend(polls.iter().map(|poll| PopEffect::Reply { to: poll.to, response: error.to_response() }));
+                cx.effects.extend(
+                    polls.iter().map(|poll| PopEffect::Reply { to: poll.request_id, response: error.to_response() }),
+                );
             }
         }
     }
 
     fn deliver_batch(&mut self, topic_group: &TopicGroup, mut batch: PollBatch, cx: &mut Context<'_>) {
-        let (to, kind) = (batch.poll.to, batch.poll.kind);
+        let (to, kind) = (batch.poll.request_id, batch.poll.kind);
         let is_current =
             kind != PollKind::Pop || batch.queue_batches.iter().all(|queue_batch| self.is_current(queue_batch, &batch));
-        if !is_current || !self.polls.iter_for(topic_group).any(|poll| poll.to == to) {
+        if !is_current || !self.polls.iter_for(topic_group).any(|poll| poll.request_id == to) {
             return;
         }
         // If the read made no progress in a queue, the poll ends instead of repeating that read forever.
@@ -79,7 +80,7 @@ impl PopService {
         } else {
             return;
         }
-        self.polls.take(topic_group, &|poll| poll.to == to);
+        self.polls.take(topic_group, &|poll| poll.request_id == to);
     }
 
     /// Returns whether the group's cursor and leases in the queue are unchanged since the read began.
@@ -88,7 +89,7 @@ impl PopService {
         let checkpoint =
             |message: &PoppedMessage| self.leases.find(&queue_batch.queue, message.lease.offset).map(|(id, ..)| id);
         cursor.next == queue_batch.scanned.start
-            && (batch.is_resent || !(batch.poll.is_ordered && cursor.is_blocked()))
+            && (batch.is_duplicate || !(batch.poll.is_ordered && cursor.is_blocked()))
             && queue_batch.messages.iter().all(|message| {
                 message.previous_checkpoint.is_none() || message.previous_checkpoint == checkpoint(message)
             })
@@ -106,8 +107,8 @@ impl PopService {
     }
 
     fn record_scanned_offsets(&mut self, topic_group: &TopicGroup, batch: &PollBatch) {
-        let mut all = self.polls.get_mut(topic_group).into_iter().flat_map(|subscription| &mut subscription.waiting);
-        if let Some(waiting) = all.find(|waiting| waiting.poll.to == batch.poll.to) {
+        let mut all = self.polls.get_mut(topic_group).into_iter().flat_map(|poll_queue| &mut poll_queue.waiting);
+        if let Some(waiting) = all.find(|waiting| waiting.poll.request_id == batch.poll.request_id) {
             waiting.scanned_to.extend(
                 batch.queue_batches.iter().map(|queue_batch| (queue_batch.queue.clone(), queue_batch.scanned.end)),
             );
@@ -123,7 +124,7 @@ impl PopService {
                 // it from retention.
                 let previous = previous.and_then(|_| self.leases.find(queue, lease.offset));
                 *lease = previous.map_or(*lease, |(.., lease)| lease);
-                if !batch.is_resent {
+                if !batch.is_duplicate {
                     let counts_as_attempt = previous.is_some_and(|(_, checkpoint, _)| !checkpoint.is_suspended);
                     (lease.delivered_at, lease.redeliveries) =
                         (pop_time, lease.redeliveries.saturating_add(counts_as_attempt.into()));
@@ -201,10 +202,10 @@ fn found_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis,
                 queue: queue.id,
                 offset: message.lease.offset,
             };
-            let repeats = if has_counts_in_header { 0 } else { message.lease.redeliveries };
-            let is_as_stored = !is_renamed && repeats == 0 && message.lease.kept_offset.is_none();
+            let redeliveries = if has_counts_in_header { 0 } else { message.lease.redeliveries };
+            let is_as_stored = !is_renamed && redeliveries == 0 && message.lease.kept_offset.is_none();
             let renamed = is_renamed.then_some((&*topic_group.topic, handle));
-            if is_as_stored || encode_rewritten(message, queue, renamed, repeats, &mut body).is_none() {
+            if is_as_stored || encode_rewritten(message, queue, renamed, redeliveries, &mut body).is_none() {
                 body.extend_from_slice(&message.record);
             }
         }
@@ -227,7 +228,7 @@ fn encode_rewritten(
     message: &PoppedMessage,
     queue: &GroupQueue,
     renamed: Option<(&str, Handle<'_>)>,
-    repeats: i32,
+    redeliveries: i32,
     body: &mut BytesMut,
 ) -> Option<()> {
     let stored = RecordView::parse(&message.record, BodyCrc::Trust).ok()?;
@@ -238,7 +239,7 @@ fn encode_rewritten(
     let changed = NewRecord {
         topic: renamed.map_or(&queue.topic_group.topic, |(topic, _)| topic),
         queue_id: queue.id,
-        reconsume_times: stored.reconsume_times.saturating_add(repeats),
+        reconsume_times: stored.reconsume_times.saturating_add(redeliveries),
         properties: properties_text.as_bytes(),
         ..stored.to_new()
     };

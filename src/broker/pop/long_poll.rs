@@ -24,7 +24,7 @@ pub(super) enum PollKind {
 /// A request for messages.
 #[derive(Debug)]
 pub(super) struct Poll {
-    pub to: RequestId,
+    pub request_id: RequestId,
     pub connection: ConnectionId,
     pub kind: PollKind,
     /// The queue to read, or `None` for all queues.
@@ -64,7 +64,7 @@ impl Poll {
 pub(super) struct WaitingPoll {
     pub poll: Arc<Poll>,
     /// Whether the poll may repeat an earlier pop whose response was lost.
-    pub may_be_resent: bool,
+    pub may_be_duplicate: bool,
     /// Whether the poll was ever skipped because its connection had no buffer space.
     pub was_congested: bool,
     /// How far a notification or peek has scanned each queue. These polls do not advance the group's position, so this
@@ -82,7 +82,7 @@ pub(super) enum ReadState {
 
 /// The polls of one group for one topic.
 #[derive(Debug)]
-pub(super) struct Subscription {
+pub(super) struct PollQueue {
     /// The waiting polls, in the order in which they are served.
     pub waiting: VecDeque<WaitingPoll>,
     pub read_state: ReadState,
@@ -94,7 +94,7 @@ pub(super) struct Subscription {
 
 #[derive(Debug, Default)]
 pub(super) struct Polls {
-    subscriptions: BTreeMap<TopicGroup, Subscription>,
+    poll_queues: BTreeMap<TopicGroup, PollQueue>,
     /// For each topic or retry topic, the keys of the poll queues that read it.
     readers: BTreeMap<Arc<str>, Vec<TopicGroup>>,
     deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
@@ -116,22 +116,22 @@ impl Polls {
         self.by_connection.get(&connection).copied().unwrap_or_default()
     }
 
-    pub fn get(&self, topic_group: &TopicGroup) -> Option<&Subscription> {
-        self.subscriptions.get(topic_group)
+    pub fn get(&self, topic_group: &TopicGroup) -> Option<&PollQueue> {
+        self.poll_queues.get(topic_group)
     }
 
-    pub fn get_mut(&mut self, topic_group: &TopicGroup) -> Option<&mut Subscription> {
-        self.subscriptions.get_mut(topic_group)
+    pub fn get_mut(&mut self, topic_group: &TopicGroup) -> Option<&mut PollQueue> {
+        self.poll_queues.get_mut(topic_group)
     }
 
     pub fn iter_for(&self, topic_group: &TopicGroup) -> impl Iterator<Item = &Arc<Poll>> {
-        self.get(topic_group).into_iter().flat_map(|subscription| &subscription.waiting).map(|waiting| &waiting.poll)
+        self.get(topic_group).into_iter().flat_map(|poll_queue| &poll_queue.waiting).map(|waiting| &waiting.poll)
     }
 
     pub fn add(&mut self, topic_group: &TopicGroup, poll: Poll) {
-        self.deadlines.insert((poll.deadline, poll.to), topic_group.clone());
+        self.deadlines.insert((poll.deadline, poll.request_id), topic_group.clone());
         *self.by_connection.entry(poll.connection).or_default() += 1;
-        let subscription = self.subscriptions.entry(topic_group.clone()).or_insert_with(|| {
+        let poll_queue = self.poll_queues.entry(topic_group.clone()).or_insert_with(|| {
             let retry_topics = [Source::RetryV1, Source::RetryV2]
                 .map(|source| source.topic(&topic_group.topic, &topic_group.group).into());
             for topic in retry_topics.iter().chain([&topic_group.topic]) {
@@ -139,17 +139,17 @@ impl Polls {
             }
             // Seed `pops_served` from the request id, so that a group that rarely pops does not always start with the
             // same queue.
-            Subscription {
+            PollQueue {
                 waiting: VecDeque::new(),
                 read_state: ReadState::Idle,
                 retry_topics,
-                pops_served: poll.to.0 as usize,
+                pops_served: poll.request_id.0 as usize,
             }
         });
-        let may_be_resent = poll.attempt_id.is_some();
-        subscription.waiting.push_back(WaitingPoll {
+        let may_be_duplicate = poll.attempt_id.is_some();
+        poll_queue.waiting.push_back(WaitingPoll {
             poll: Arc::new(poll),
-            may_be_resent,
+            may_be_duplicate,
             was_congested: false,
             scanned_to: BTreeMap::new(),
         });
@@ -158,12 +158,12 @@ impl Polls {
 
     /// Removes and returns the matching polls of one group and topic. The caller must respond to them.
     pub fn take(&mut self, topic_group: &TopicGroup, predicate: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
-        let Some(subscription) = self.subscriptions.get_mut(topic_group) else { return Vec::new() };
+        let Some(poll_queue) = self.poll_queues.get_mut(topic_group) else { return Vec::new() };
         let mut taken = Vec::new();
-        subscription.waiting.retain(|WaitingPoll { poll, .. }| {
+        poll_queue.waiting.retain(|WaitingPoll { poll, .. }| {
             let is_wanted = predicate(poll);
             if is_wanted {
-                self.deadlines.remove(&(poll.deadline, poll.to));
+                self.deadlines.remove(&(poll.deadline, poll.request_id));
                 *self.by_connection.entry(poll.connection).or_default() -= 1;
                 taken.push(Arc::clone(poll));
             }
@@ -175,17 +175,17 @@ impl Polls {
     /// Removes and returns the matching polls of all groups. The caller must respond to them.
     pub fn take_all(&mut self, predicate: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
         let has_match = |topic_group: &&TopicGroup| self.iter_for(topic_group).any(|poll| predicate(poll));
-        let topic_groups: Vec<_> = self.subscriptions.keys().filter(has_match).cloned().collect();
+        let topic_groups: Vec<_> = self.poll_queues.keys().filter(has_match).cloned().collect();
         topic_groups.iter().flat_map(|topic_group| self.take(topic_group, predicate)).collect()
     }
 
     /// Removes the poll queues and connections that have no polls.
     pub fn remove_idle(&mut self) {
-        self.subscriptions
-            .retain(|_, subscription| !subscription.waiting.is_empty() || subscription.read_state != ReadState::Idle);
+        self.poll_queues
+            .retain(|_, poll_queue| !poll_queue.waiting.is_empty() || poll_queue.read_state != ReadState::Idle);
         self.by_connection.retain(|_, polls| *polls > 0);
         self.readers.retain(|_, topic_groups| {
-            topic_groups.retain(|topic_group| self.subscriptions.contains_key(topic_group));
+            topic_groups.retain(|topic_group| self.poll_queues.contains_key(topic_group));
             !topic_groups.is_empty()
         });
     }
@@ -194,7 +194,7 @@ impl Polls {
     /// groups are not woken.
     pub fn on_arrival(&mut self, arrival: &Arrival) {
         for topic_group in self.readers.get(&arrival.topic).into_iter().flatten() {
-            let Some(Subscription { waiting, .. }) = self.subscriptions.get_mut(topic_group) else { continue };
+            let Some(PollQueue { waiting, .. }) = self.poll_queues.get_mut(topic_group) else { continue };
             let is_retry = topic_group.topic != arrival.topic;
             let wants = |WaitingPoll { poll, .. }: &WaitingPoll| {
                 poll.reads_queue(arrival.queue, is_retry) && poll.tags.matches(arrival.tags_code)
@@ -216,23 +216,23 @@ impl Polls {
     }
 
     /// Wakes the polls that read `stored_under`: a group and the physical topic, which may be a retry topic.
-    pub fn wake_reader_of(&mut self, stored: &TopicGroup) {
-        self.wake(stored);
-        if topic_name::is_retry(&stored.topic) {
-            self.wake(&subscribed_topic_group(stored));
+    pub fn wake_reader_of(&mut self, stored_under: &TopicGroup) {
+        self.wake(stored_under);
+        if topic_name::is_retry(&stored_under.topic) {
+            self.wake(&subscribed_topic_group(stored_under));
         }
     }
 
     /// Discards the result of any read in progress for `stored_under` (a group and a physical topic), and wakes its
     /// polls.
-    pub fn invalidate_read(&mut self, stored: &TopicGroup) {
-        if let Some(subscription) = self
-            .get_mut(&subscribed_topic_group(stored))
+    pub fn invalidate_read(&mut self, stored_under: &TopicGroup) {
+        if let Some(poll_queue) = self
+            .get_mut(&subscribed_topic_group(stored_under))
             .filter(|candidate| candidate.read_state == ReadState::InProgress)
         {
-            subscription.read_state = ReadState::Invalidated;
+            poll_queue.read_state = ReadState::Invalidated;
         }
-        self.wake_reader_of(stored);
+        self.wake_reader_of(stored_under);
     }
 
     pub fn wake_overdue(&mut self, now: Moment) {
@@ -260,9 +260,12 @@ impl Polls {
 
 /// Maps a group and a physical topic to the group and the topic that its pops name. A retry topic maps to its original
 /// topic.
-pub(super) fn subscribed_topic_group(stored: &TopicGroup) -> TopicGroup {
-    match topic_name::is_retry(&stored.topic) {
-        true => TopicGroup { topic: Source::popped_topic(&stored.topic, &stored.group).into(), ..stored.clone() },
-        false => stored.clone(),
+pub(super) fn subscribed_topic_group(stored_under: &TopicGroup) -> TopicGroup {
+    match topic_name::is_retry(&stored_under.topic) {
+        true => TopicGroup {
+            topic: Source::popped_topic(&stored_under.topic, &stored_under.group).into(),
+            ..stored_under.clone()
+        },
+        false => stored_under.clone(),
     }
 }

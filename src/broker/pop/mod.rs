@@ -141,7 +141,7 @@ impl PopState {
 
 #[derive(Debug)]
 struct DeferredRequest {
-    to: RequestId,
+    request_id: RequestId,
     client: Client,
     command: Command,
     deadline: Moment,

@@ -57,7 +57,7 @@ impl PopService {
             && let Some(topic_group) = self.polls.next_woken()
         {
             // A group with a read in progress is skipped. It is woken again when the read ends.
-            if self.polls.get(&topic_group).is_some_and(|subscription| subscription.read_state == ReadState::Idle) {
+            if self.polls.get(&topic_group).is_some_and(|poll_queue| poll_queue.read_state == ReadState::Idle) {
                 self.serve(&topic_group, cx);
             }
         }
@@ -68,21 +68,21 @@ impl PopService {
             Ok(found) => found,
             Err(error) => {
                 let polls = self.polls.take(topic_group, &|_| true);
-                return cx
-                    .effects
-                    .extend(polls.iter().map(|poll| PopEffect::Reply { to: poll.to, response: error.to_response() }));
+                return cx.effects.extend(
+                    polls.iter().map(|poll| PopEffect::Reply { to: poll.request_id, response: error.to_response() }),
+                );
             }
         };
         let mut read = ReadMessages::new(self.id, topic_group.clone());
-        if !self.plan_resent_poll(&mut read) {
+        if !self.plan_duplicate_poll(&mut read) {
             read.backlogs = self.backlogs(topic_group, &topic, &mut read.new_queues, cx);
             // No poll gets an empty response until the group has a cursor in every queue.
             if read.new_queues.is_empty() {
                 self.plan_polls(&mut read, priority_percent(&topic, &group), cx);
             }
         }
-        if let Some(subscription) = self.polls.get_mut(topic_group).filter(|_| !read.is_empty()) {
-            subscription.read_state = ReadState::InProgress;
+        if let Some(poll_queue) = self.polls.get_mut(topic_group).filter(|_| !read.is_empty()) {
+            poll_queue.read_state = ReadState::InProgress;
             self.polls.reads_in_progress += 1;
             cx.effects.push(PopEffect::Scan(Arc::new(read)));
         }
@@ -90,10 +90,10 @@ impl PopService {
 
     /// Plans the read for a repeated pop, which gets the messages already delivered under its attempt id and is the
     /// only poll in the read. Returns whether there is such a pop.
-    fn plan_resent_poll(&mut self, read: &mut ReadMessages) -> bool {
-        let Some(subscription) = self.polls.get_mut(&read.topic_group) else { return false };
-        for WaitingPoll { poll, may_be_resent, .. } in
-            subscription.waiting.iter_mut().filter(|waiting| waiting.may_be_resent)
+    fn plan_duplicate_poll(&mut self, read: &mut ReadMessages) -> bool {
+        let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return false };
+        for WaitingPoll { poll, may_be_duplicate: may_be_resent, .. } in
+            poll_queue.waiting.iter_mut().filter(|waiting| waiting.may_be_duplicate)
         {
             if poll.recipient().is_some_and(|connection| self.congested.contains_key(&connection)) {
                 continue;
@@ -120,7 +120,7 @@ impl PopService {
             *may_be_resent = !read.backlogs.is_empty();
             if *may_be_resent {
                 let backlog_indexes = (0..read.backlogs.len()).collect();
-                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_resent: true });
+                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_duplicate: true });
                 return true;
             }
         }
@@ -223,18 +223,18 @@ impl PopService {
     /// Assigns queues to as many polls as there are messages for, and sends empty responses to overdue polls that have
     /// no messages.
     fn plan_polls(&mut self, read: &mut ReadMessages, priority_percent: usize, cx: &mut Context<'_>) {
-        let Some(subscription) = self.polls.get_mut(&read.topic_group) else { return };
+        let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return };
         let shared_backlogs = read.backlogs.len();
         let mut unassigned: usize = read.backlogs.iter().map(QueueBacklog::len).sum();
         let mut timed_out = Vec::new();
-        for WaitingPoll { poll, scanned_to, was_congested, .. } in &mut subscription.waiting {
+        for WaitingPoll { poll, scanned_to, was_congested, .. } in &mut poll_queue.waiting {
             let is_overdue = poll.deadline <= cx.turn.time.steady;
             let has_capacity = unassigned > 0 && read.plans.len() < POLLS_PER_READ_MAX;
             if !has_capacity && !is_overdue {
                 continue;
             }
             if *was_congested && cx.turn.time.steady.since(poll.deadline) > CONGESTED_OVERTIME_MILLIS {
-                timed_out.push(poll.to);
+                timed_out.push(poll.request_id);
                 continue;
             }
             let mut backlog_indexes: Vec<usize> =
@@ -243,7 +243,7 @@ impl PopService {
                 // Like a pull, the poll waits for buffer space as long as there are messages for it.
                 skipped_groups.insert(read.topic_group.clone());
                 *was_congested = true;
-                timed_out.extend((is_overdue && backlog_indexes.is_empty()).then_some(poll.to));
+                timed_out.extend((is_overdue && backlog_indexes.is_empty()).then_some(poll.request_id));
                 continue;
             }
             if poll.kind != PollKind::Pop {
@@ -256,17 +256,17 @@ impl PopService {
                 read.backlogs.extend(own_backlogs);
             }
             if backlog_indexes.is_empty() {
-                timed_out.extend(is_overdue.then_some(poll.to));
+                timed_out.extend(is_overdue.then_some(poll.request_id));
             } else if has_capacity {
-                subscription.pops_served = subscription.pops_served.wrapping_add(1);
-                let order = QueueOrder::new(subscription.pops_served, poll, priority_percent, &cx.turn.config.pop);
+                poll_queue.pops_served = poll_queue.pops_served.wrapping_add(1);
+                let order = QueueOrder::new(poll_queue.pops_served, poll, priority_percent, &cx.turn.config.pop);
                 order.arrange(&mut backlog_indexes, &read.backlogs);
                 unassigned = unassigned.saturating_sub(poll.messages_max);
-                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_resent: false });
+                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_duplicate: false });
             }
         }
         if !timed_out.is_empty() {
-            let polls = self.polls.take(&read.topic_group, &|poll| timed_out.contains(&poll.to));
+            let polls = self.polls.take(&read.topic_group, &|poll| timed_out.contains(&poll.request_id));
             cx.effects.extend(polls.iter().map(|poll| empty_response(poll, cx.turn)));
         }
     }

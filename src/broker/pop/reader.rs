@@ -78,7 +78,7 @@ pub(super) struct PollPlan {
     pub poll: Arc<Poll>,
     pub backlog_indexes: Vec<usize>,
     /// Whether the poll is a repeated pop, which gets the messages already delivered under its attempt id.
-    pub is_resent: bool,
+    pub is_duplicate: bool,
 }
 
 #[derive(Debug)]
@@ -104,7 +104,7 @@ pub(super) struct QueueBatch {
 #[derive(Debug)]
 pub(super) struct PollBatch {
     pub poll: Arc<Poll>,
-    pub is_resent: bool,
+    pub is_duplicate: bool,
     pub queue_batches: Vec<QueueBatch>,
     /// The number of messages left in the poll's queues.
     pub remaining_messages: usize,
@@ -175,14 +175,14 @@ impl Scan for ReadMessages {
             Reader { view, read_mode, budget, bytes: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
         let mut backlogs = self.backlogs.clone();
         let mut batches = Vec::with_capacity(self.plans.len());
-        for PollPlan { poll, backlog_indexes, is_resent } in &self.plans {
+        for PollPlan { poll, backlog_indexes, is_duplicate } in &self.plans {
             (reader.messages_left, reader.response_bytes) = (poll.messages_max, 0);
             if !reader.can_continue() {
                 break;
             }
             let mut batch = PollBatch {
                 poll: Arc::clone(poll),
-                is_resent: *is_resent,
+                is_duplicate: *is_duplicate,
                 queue_batches: Vec::new(),
                 remaining_messages: 0,
             };

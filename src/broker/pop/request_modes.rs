@@ -61,14 +61,14 @@ impl RequestModes {
         }
     }
 
-    /// Whether something changed since the last [`RequestModes::begin_save`].
+    /// Whether something changed since the last [`RequestModes::begin_persist`].
     #[must_use]
     pub fn is_dirty(&self) -> bool {
         self.changes.is_dirty()
     }
 
     /// Marks the start of a save and returns the content to write.
-    pub fn begin_save(&mut self) -> Vec<u8> {
+    pub fn begin_persist(&mut self) -> Vec<u8> {
         self.changes.begin_save();
         json::to_java(&self.table)
     }

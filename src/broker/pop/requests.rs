@@ -85,7 +85,7 @@ impl PopService {
             || self.polls.iter_for(&topic_group).filter(|other| other.queue == queue).count()
                 >= options.polls_per_queue;
         let poll = Poll {
-            to,
+            request_id: to,
             connection: client.connection,
             kind,
             queue,
@@ -249,7 +249,7 @@ pub(super) fn empty_response(poll: &Poll, turn: &Turn) -> PopEffect {
     let code = match poll.kind {
         PollKind::Notification => {
             let response = Command { remark: late_remark, ..notification_response(false, poll.is_over_limit) };
-            return PopEffect::Reply { to: poll.to, response };
+            return PopEffect::Reply { to: poll.request_id, response };
         }
         PollKind::Peek => response::PULL_NOT_FOUND,
         PollKind::Pop if poll.is_over_limit => response::POLLING_FULL,
@@ -258,5 +258,5 @@ pub(super) fn empty_response(poll: &Poll, turn: &Turn) -> PopEffect {
     let mut response =
         Command { code, remark: late_remark.or_else(|| Some("NO_MESSAGE_IN_QUEUE".to_owned())), ..Command::default() };
     pop_header(poll, turn.time.wall).encode(&mut response.ext);
-    PopEffect::Reply { to: poll.to, response }
+    PopEffect::Reply { to: poll.request_id, response }
 }

@@ -199,7 +199,7 @@ impl PopService {
     }
 }
 
-pub(super) fn not_loaded() -> Error {
+pub(super) fn not_loaded_error() -> Error {
     Error::Busy { reason: "this broker does not know yet which messages are in flight, try again".to_owned() }
 }
 
@@ -233,7 +233,7 @@ impl PopState {
     }
 
     /// Forgets groups that have stopped polling.
-    pub fn remove_idle_subscriptions(&mut self) {
+    pub fn remove_idle_poll_queues(&mut self) {
         if let Some(service) = &mut self.service {
             service.polls.remove_idle();
         }
@@ -267,7 +267,7 @@ impl PopState {
                 "stopped acting as master with POP messages in flight; some acknowledged messages may be redelivered");
         }
         let unwritten = self.service.take().into_iter().flat_map(|service| service.journal.responses);
-        effects.extend(unwritten.map(|(to, _)| PopEffect::Reply { to, response: not_loaded().to_response() }));
+        effects.extend(unwritten.map(|(to, _)| PopEffect::Reply { to, response: not_loaded_error().to_response() }));
     }
 
     /// Returns the next time at which POP has work to do even if no event occurs.
@@ -302,12 +302,12 @@ impl PopState {
     pub(super) fn serve_deferred(&mut self, cx: &mut Context<'_>) {
         let mut service = self.service.as_mut().filter(|service| service.is_loaded);
         let (is_loaded, now) = (service.is_some(), cx.turn.time.steady);
-        while let Some(DeferredRequest { to, client, command, .. }) =
+        while let Some(DeferredRequest { request_id: to, client, command, .. }) =
             self.deferred_requests.pop_front_if(|deferred| is_loaded || deferred.deadline <= now)
         {
             let result = service
                 .as_mut()
-                .ok_or_else(not_loaded)
+                .ok_or_else(not_loaded_error)
                 .and_then(|service| service.handle_request(to, &client, &command, cx));
             cx.effects.extend(result.err().map(|error| PopEffect::Reply { to, response: error.to_response() }));
         }

@@ -123,11 +123,11 @@ impl Core {
         group: &str,
         settings: &SubscriptionGroupConfig,
     ) -> Result<(TagFilter, Option<Arc<Filter>>), Error> {
-        let by_properties = self.turn.config.requests.property_filter;
+        let is_sql_enabled = self.turn.config.requests.property_filter;
         let kind = header.expression_type.unwrap_or_default();
         if header.sys_flag & sys_flag::pull::SUBSCRIPTION != 0 {
             let expression = header.subscription.unwrap_or_default();
-            if let Some(filter) = self.consumption.filters.find(by_properties, kind, expression)? {
+            if let Some(filter) = self.consumption.filters.find(is_sql_enabled, kind, expression)? {
                 return Ok((TagFilter::All, Some(filter)));
             }
             let codes = filter::tag_codes(expression)
@@ -153,14 +153,14 @@ impl Core {
             let within_grace_period = last_heartbeat
                 .is_some_and(|last_heartbeat| self.turn.time.steady.since(last_heartbeat) < HEARTBEAT_GRACE_MILLIS);
             // Clients filter by tag again but do not evaluate SQL92, so an SQL92 pull must never be served unfiltered.
-            if within_grace_period || (by_properties && !filter::is_tag_type(Some(kind))) {
+            if within_grace_period || (is_sql_enabled && !filter::is_tag_type(Some(kind))) {
                 return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
             }
-            self.consumption.filters.find(by_properties, kind, "")?;
+            self.consumption.filters.find(is_sql_enabled, kind, "")?;
             return Ok((TagFilter::All, None));
         }
         let filter =
-            self.consumption.filters.find(by_properties, &subscription.expression_type, &subscription.sub_string);
+            self.consumption.filters.find(is_sql_enabled, &subscription.expression_type, &subscription.sub_string);
         let filter = filter.map_err(|error| match error {
             Error::SubscriptionIllegal { reason } => Error::FilterNotExist { reason },
             error => error,
@@ -182,15 +182,15 @@ impl Leadership {
         }
         let Some(member) = &self.log.member else { return false };
         let committed = member.raft().committed();
-        let is_open = self.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);
-        !(member.has_leader_lease() && is_open && turn.view.dispatched() >= committed)
+        let has_committed_in_epoch = self.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);
+        !(member.has_leader_lease() && has_committed_in_epoch && turn.view.dispatched() >= committed)
     }
 }
 
 /// Decides which broker the consumer should pull from next. Java's BrokerContainer never directs a consumer to a slave;
 /// mqcontainer does, like a standalone Java broker.
 fn suggestion_for(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConfig) -> BrokerSuggestion {
-    let (recent, old) = match turn.config.requests.slave_read {
+    let (hot_broker, cold_broker) = match turn.config.requests.slave_read {
         true => (settings.broker_id, settings.which_broker_when_consume_slowly),
         false => (MASTER_ID, MASTER_ID),
     };
@@ -198,7 +198,12 @@ fn suggestion_for(leadership: &Leadership, turn: &Turn, settings: &SubscriptionG
         master_online: leadership.is_master_available(turn),
         corrects_offsets: turn.config.requests.slave_corrects_offsets,
     });
-    BrokerSuggestion { hot_read_broker: recent, cold_read_broker: old, slave, may_lag: leadership.may_lag(turn) }
+    BrokerSuggestion {
+        hot_read_broker: hot_broker,
+        cold_read_broker: cold_broker,
+        slave,
+        may_lag: leadership.may_lag(turn),
+    }
 }
 
 /// Releases all held pulls when this slave's master is back online, so that their consumers are redirected to it (Java:
@@ -335,10 +340,14 @@ impl PullOutcome {
     /// `DefaultPullMessageResultHandler`, `nextOffsetCorrection`). A slave without messages redirects the consumer to
     /// its master while that is online, and does not correct consumer offsets unless `offsetCheckInSlave` is set.
     fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
-        let BrokerSuggestion { hot_read_broker: recent, cold_read_broker: old, slave, may_lag } = pull.suggestion;
+        let BrokerSuggestion { hot_read_broker: hot_broker, cold_read_broker: cold_broker, slave, may_lag } =
+            pull.suggestion;
         let code = response_code(read.status, pull.from);
-        let mut outcome =
-            PullOutcome { code, suggested_broker: if read.is_cold { old } else { recent }, next: read.next };
+        let mut outcome = PullOutcome {
+            code,
+            suggested_broker: if read.is_cold { cold_broker } else { hot_broker },
+            next: read.next,
+        };
         if may_lag && code == response::PULL_OFFSET_MOVED && pull.from > read.max {
             (outcome.code, outcome.next) = (response::PULL_NOT_FOUND, pull.from);
         }
@@ -355,7 +364,7 @@ impl PullOutcome {
         if outcome.code == response::PULL_OFFSET_MOVED && !slave.corrects_offsets {
             // Java always responds with PULL_RETRY_IMMEDIATELY here, which causes a busy loop while the master is
             // offline. In that case this broker lets the consumer wait for a message.
-            outcome.suggested_broker = recent;
+            outcome.suggested_broker = hot_broker;
             outcome.code =
                 if slave.master_online { response::PULL_RETRY_IMMEDIATELY } else { response::PULL_NOT_FOUND };
         }
@@ -405,7 +414,7 @@ fn response_code(status: GetStatus, requested: QueueOffset) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::testing::Bench;
+    use crate::broker::testing::TestBroker;
     use crate::protocol::ids::QueueId;
 
     const MASTER_ONLINE: Option<SlavePullPolicy> =
@@ -469,10 +478,10 @@ mod tests {
 
     #[test]
     fn a_leader_deposed_during_a_pull_does_not_rewind_the_consumer() {
-        let (mut bench, mut actions) = (Bench::new(), Vec::new());
-        let (core, zero) = (&mut bench.machine.core, QueueOffset(0));
-        (core.ha.log, _) = crate::quorum::testing::single_voter_leader(bench.now.steady);
-        core.raft_event(bench.now.wall, crate::raft::Event::DiskFailed { reason: String::new() }, &mut Vec::new());
+        let (mut broker, mut actions) = (TestBroker::new(), Vec::new());
+        let (core, zero) = (&mut broker.machine.core, QueueOffset(0));
+        (core.ha.log, _) = crate::quorum::testing::single_voter_leader(broker.now.steady);
+        core.raft_event(broker.now.wall, crate::raft::Event::DiskFailed { reason: String::new() }, &mut Vec::new());
         let status = GetStatus::NoMessageInQueue;
         let read =
             ReadResult { status, next: zero, min: zero, max: zero, messages: Vec::new(), bytes: 0, is_cold: false };
@@ -513,7 +522,7 @@ mod tests {
     #[test]
     fn the_suggested_broker_follows_the_configuration() {
         let check = |lines: &str, expected: (i64, i64, bool)| {
-            let core = Bench::with(lines).machine.core;
+            let core = TestBroker::with_config(lines).machine.core;
             let suggestion = suggestion_for(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
             assert_eq!((suggestion.hot_read_broker, suggestion.cold_read_broker, suggestion.slave.is_some()), expected);
         };

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::filter::sql;
-use crate::broker::testing::{Bench, command, send_fields, shown};
+use crate::broker::testing::{TestBroker, command, response_parts, send_fields};
 use crate::protocol::batch::{self, BatchMessage};
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
@@ -40,25 +40,25 @@ fn changed<'a>(mut fields: Vec<(&'a str, &'a str)>, changes: &[(&'a str, &'a str
     fields
 }
 
-fn pull(bench: &mut Bench, from: &str, sys_flag: &str) -> Command {
-    bench.ask(PULL_MESSAGE, &pull_fields("t", "0", from, sys_flag), "")
+fn pull(broker: &mut TestBroker, from: &str, sys_flag: &str) -> Command {
+    broker.call(PULL_MESSAGE, &pull_fields("t", "0", from, sys_flag), "")
 }
 
-fn bench_with_consumer() -> Bench {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.create_group("g");
-    bench.beat(1, "g", &["t"]);
-    bench
+fn broker_with_consumer() -> TestBroker {
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.create_group("g");
+    broker.heartbeat(1, "g", &["t"]);
+    broker
 }
 
 #[test]
 fn pulls_are_validated_in_the_same_order_as_in_java() {
-    let mut bench = bench_with_consumer();
-    bench.create_topic("u");
-    bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], r#"{"groupName":"off","consumeEnable":false}"#);
+    let mut broker = broker_with_consumer();
+    broker.create_topic("u");
+    broker.call(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], r#"{"groupName":"off","consumeEnable":false}"#);
     let mut check = |changes: &[(&str, &str)], code: i32, forbidden: Option<&str>| {
-        let response = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), changes), "");
+        let response = broker.call(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), changes), "");
         assert_eq!(
             (response.code, response.ext.get("forbiddenType")),
             (code, forbidden),
@@ -80,15 +80,15 @@ fn pulls_are_validated_in_the_same_order_as_in_java() {
 
 #[test]
 fn a_newer_subscription_is_rejected_only_shortly_after_a_heartbeat() {
-    let mut bench = bench_with_consumer();
+    let mut broker = broker_with_consumer();
     let old = r#"{"topic":"t","subString":"b","tagsSet":["b"],"codeSet":[98],"subVersion":1,"expressionType":"TAG"}"#;
     let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{old}]}}"#);
-    bench.ask(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
-    bench.produce("t", 0, "one", "TAGS\u{1}a\u{2}");
-    let mut check = |passed: i64, version: &str, kind: &str, code: i32| {
-        bench.pass(passed);
+    broker.call(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
+    broker.produce("t", 0, "one", "TAGS\u{1}a\u{2}");
+    let mut check = |elapsed_millis: i64, version: &str, kind: &str, code: i32| {
+        broker.advance_millis(elapsed_millis);
         let changes = [("subVersion", version), ("expressionType", kind)];
-        let response = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
+        let response = broker.call(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
         assert_eq!(response.code, code, "{:?}", response.remark);
     };
     check(0, "2", "TAG", 25);
@@ -100,30 +100,30 @@ fn a_newer_subscription_is_rejected_only_shortly_after_a_heartbeat() {
 
 #[test]
 fn a_pull_without_read_permission_is_rejected() {
-    let mut bench = bench_with_consumer();
-    bench.ask(UPDATE_AND_GET_GROUP_FORBIDDEN, &[("group", "g"), ("topic", "t"), ("readable", "false")], "");
-    let response = pull(&mut bench, "0", "0");
+    let mut broker = broker_with_consumer();
+    broker.call(UPDATE_AND_GET_GROUP_FORBIDDEN, &[("group", "g"), ("topic", "t"), ("readable", "false")], "");
+    let response = pull(&mut broker, "0", "0");
     assert_eq!((response.code, response.ext.get("forbiddenType")), (16, Some("5")));
-    let mut bench = Bench::with("brokerPermission = 2");
-    let response = pull(&mut bench, "0", "0");
+    let mut broker = TestBroker::with_config("brokerPermission = 2");
+    let response = pull(&mut broker, "0", "0");
     assert_eq!((response.code, response.ext.get("forbiddenType")), (16, Some("1")));
 }
 
 #[test]
 fn the_response_code_depends_on_the_requested_offset() {
-    let mut bench = bench_with_consumer();
+    let mut broker = broker_with_consumer();
     let mut check = |from: &str, code: i32, remark: &str, next: &str| {
-        let response = pull(&mut bench, from, "0");
+        let response = pull(&mut broker, from, "0");
         let got = (response.code, response.remark.as_deref(), response.ext.get("nextBeginOffset"));
         assert_eq!(got, (code, Some(remark), Some(next)), "{from}");
     };
     check("0", 19, "NO_MESSAGE_IN_QUEUE", "0");
     check("5", 21, "NO_MESSAGE_IN_QUEUE", "0");
-    let mut bench = bench_with_consumer();
-    bench.produce("t", 0, "one", "");
-    bench.produce("t", 0, "two", "TAGS\u{1}a\u{2}");
+    let mut broker = broker_with_consumer();
+    broker.produce("t", 0, "one", "");
+    broker.produce("t", 0, "two", "TAGS\u{1}a\u{2}");
     let mut check = |from: &str, sys_flag: &str, code: i32, remark: &str, next: &str, messages: bool| {
-        let response = pull(&mut bench, from, sys_flag);
+        let response = pull(&mut broker, from, sys_flag);
         let got =
             (response.code, response.remark.as_deref(), response.ext.get("nextBeginOffset"), !response.body.is_empty());
         assert_eq!(got, (code, Some(remark), Some(next), messages), "{from}");
@@ -136,141 +136,141 @@ fn the_response_code_depends_on_the_requested_offset() {
 
 #[test]
 fn a_long_poll_waits_for_a_matching_message() {
-    let mut bench = bench_with_consumer();
-    bench.produce("t", 0, "zero", "");
-    let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "1", "6"), ""));
-    assert_eq!((bench.answer(id), bench.snapshot().held_pulls), (None, 1));
-    bench.produce("t", 0, "other", "TAGS\u{1}c\u{2}");
-    assert_eq!(bench.answer(id), None);
-    bench.produce("t", 0, "wanted", "TAGS\u{1}b\u{2}");
-    let response = bench.answer(id).unwrap();
+    let mut broker = broker_with_consumer();
+    broker.produce("t", 0, "zero", "");
+    let id = broker.send(command(PULL_MESSAGE, &pull_fields("t", "0", "1", "6"), ""));
+    assert_eq!((broker.take_response(id), broker.snapshot().held_pulls), (None, 1));
+    broker.produce("t", 0, "other", "TAGS\u{1}c\u{2}");
+    assert_eq!(broker.take_response(id), None);
+    broker.produce("t", 0, "wanted", "TAGS\u{1}b\u{2}");
+    let response = broker.take_response(id).unwrap();
     assert_eq!((response.code, response.ext.get("nextBeginOffset")), (0, Some("3")));
-    let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "3", "2"), ""));
-    bench.pass(14_999);
-    assert_eq!(bench.answer(id), None);
-    bench.pass(1);
-    assert_eq!(bench.answer(id).unwrap().code, 19);
-    let got = bench.snapshot().outgoing;
+    let id = broker.send(command(PULL_MESSAGE, &pull_fields("t", "0", "3", "2"), ""));
+    broker.advance_millis(14_999);
+    assert_eq!(broker.take_response(id), None);
+    broker.advance_millis(1);
+    assert_eq!(broker.take_response(id).unwrap().code, 19);
+    let got = broker.snapshot().outgoing;
     let got = got.iter().filter(|counts| counts.totals.messages > 0);
     assert_eq!(got.map(|counts| (&*counts.group, counts.totals.messages)).collect::<Vec<_>>(), [("g", 1)]);
 }
 
 /// Returns a broker on which group `g` subscribes to topic `t` with the SQL92 `expression`, and a function that sends a
 /// long poll from a given offset.
-fn bench_with_sql_filter(expression: &str) -> (Bench, impl Fn(&mut Bench, &str) -> RequestId) {
-    let mut bench = Bench::with("enablePropertyFilter = true");
-    bench.create_topic("t");
-    bench.create_group("g");
+fn broker_with_sql_filter(expression: &str) -> (TestBroker, impl Fn(&mut TestBroker, &str) -> RequestId) {
+    let mut broker = TestBroker::with_config("enablePropertyFilter = true");
+    broker.create_topic("t");
+    broker.create_group("g");
     let subscription = format!(r#"{{"topic":"t","subString":"{expression}","subVersion":1,"expressionType":"SQL92"}}"#);
     let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{subscription}]}}"#);
-    bench.ask(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
-    let pull = |bench: &mut Bench, from: &str| {
+    broker.call(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
+    let pull = |broker: &mut TestBroker, from: &str| {
         let changes = [("subVersion", "1"), ("expressionType", "SQL92")];
-        bench.send(command(PULL_MESSAGE, &changed(pull_fields("t", "0", from, "2"), &changes), ""))
+        broker.send(command(PULL_MESSAGE, &changed(pull_fields("t", "0", from, "2"), &changes), ""))
     };
-    (bench, pull)
+    (broker, pull)
 }
 
-fn pull_result(bench: &mut Bench, id: RequestId) -> (i32, String, usize) {
-    let response = bench.answer(id).expect("a response");
+fn pull_result(broker: &mut TestBroker, id: RequestId) -> (i32, String, usize) {
+    let response = broker.take_response(id).expect("a response");
     let messages = records(&response.body.to_bytes(), BodyCrc::Check).count();
     (response.code, response.ext.get("nextBeginOffset").unwrap_or_default().to_owned(), messages)
 }
 
 #[test]
 fn an_sql_pull_returns_only_matching_messages() {
-    let (mut bench, pull) = bench_with_sql_filter("a > 1");
+    let (mut broker, pull) = broker_with_sql_filter("a > 1");
     for value in ["1", "2", "x", "3", "0"] {
-        bench.produce("t", 0, "one", &format!("a\u{1}{value}\u{2}"));
+        broker.produce("t", 0, "one", &format!("a\u{1}{value}\u{2}"));
     }
-    let id = pull(&mut bench, "0");
-    assert_eq!(pull_result(&mut bench, id), (0, "5".to_owned(), 2));
+    let id = pull(&mut broker, "0");
+    assert_eq!(pull_result(&mut broker, id), (0, "5".to_owned(), 2));
     // No matching message remains, so the pull is held. It stays held when non-matching messages arrive.
-    let id = pull(&mut bench, "4");
-    bench.produce("t", 0, "none", "");
-    bench.produce("t", 0, "less", "a\u{1}-1\u{2}");
-    assert_eq!((bench.answer(id), bench.snapshot().held_pulls), (None, 1));
-    bench.produce("t", 0, "more", "a\u{1}2\u{2}");
-    assert_eq!(pull_result(&mut bench, id), (0, "8".to_owned(), 1));
+    let id = pull(&mut broker, "4");
+    broker.produce("t", 0, "none", "");
+    broker.produce("t", 0, "less", "a\u{1}-1\u{2}");
+    assert_eq!((broker.take_response(id), broker.snapshot().held_pulls), (None, 1));
+    broker.produce("t", 0, "more", "a\u{1}2\u{2}");
+    assert_eq!(pull_result(&mut broker, id), (0, "8".to_owned(), 1));
     // Repeating the pull returns the match at once. The pull after it finds no match, times out, and receives the
     // offset after the message that it skipped.
-    let id = pull(&mut bench, "4");
-    assert_eq!(pull_result(&mut bench, id), (0, "8".to_owned(), 1));
-    let id = pull(&mut bench, "8");
-    bench.produce("t", 0, "none", "");
-    bench.pass(14_999);
-    assert_eq!(bench.answer(id), None);
-    bench.pass(1);
-    assert_eq!(pull_result(&mut bench, id), (20, "9".to_owned(), 0));
+    let id = pull(&mut broker, "4");
+    assert_eq!(pull_result(&mut broker, id), (0, "8".to_owned(), 1));
+    let id = pull(&mut broker, "8");
+    broker.produce("t", 0, "none", "");
+    broker.advance_millis(14_999);
+    assert_eq!(broker.take_response(id), None);
+    broker.advance_millis(1);
+    assert_eq!(pull_result(&mut broker, id), (20, "9".to_owned(), 0));
 }
 
 #[test]
 fn an_sql_pull_skips_a_limited_number_of_messages() {
-    let (mut bench, pull) = bench_with_sql_filter("a = 'never'");
+    let (mut broker, pull) = broker_with_sql_filter("a = 'never'");
     let mut messages = BytesMut::new();
     for _ in 0..80 {
         batch::encode(&BatchMessage { flag: 0, body: b"", properties: b"" }, &mut messages).unwrap();
     }
     let fields = changed(send_fields("t", "0", ""), &[("m", "true")]);
     for _ in 0..=sql::SKIPPED_MESSAGES_MAX / 80 {
-        let id = bench.send(command(SEND_BATCH_MESSAGE, &fields, messages.clone()));
-        assert_eq!(bench.answer(id).unwrap().code, 0);
+        let id = broker.send(command(SEND_BATCH_MESSAGE, &fields, messages.clone()));
+        assert_eq!(broker.take_response(id).unwrap().code, 0);
     }
-    let id = pull(&mut bench, "0");
-    assert_eq!(pull_result(&mut bench, id), (20, sql::SKIPPED_MESSAGES_MAX.to_string(), 0));
+    let id = pull(&mut broker, "0");
+    assert_eq!(pull_result(&mut broker, id), (20, sql::SKIPPED_MESSAGES_MAX.to_string(), 0));
 }
 
 #[test]
 fn a_subscription_with_a_wrong_or_unknown_expression_gets_nothing() {
-    let (mut bench, pull) = bench_with_sql_filter("a >");
-    bench.produce("t", 0, "one", "a\u{1}5\u{2}");
-    let id = pull(&mut bench, "0");
-    let (code, remark, _) = shown(&bench.answer(id).unwrap());
+    let (mut broker, pull) = broker_with_sql_filter("a >");
+    broker.produce("t", 0, "one", "a\u{1}5\u{2}");
+    let id = pull(&mut broker, "0");
+    let (code, remark, _) = response_parts(&broker.take_response(id).unwrap());
     assert!(code == 27 && remark.contains("at the end of the expression"), "{code} {remark}");
     let mut check = |changes: &[(&str, &str)], code: i32| {
-        let response = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "4"), changes), "");
+        let response = broker.call(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "4"), changes), "");
         assert_eq!(response.code, code, "{changes:?} {:?}", response.remark);
     };
     check(&[("expressionType", "SQL92"), ("subscription", "a = 5")], 0);
     check(&[("expressionType", "SQL92"), ("subscription", "a = 6")], 20);
     check(&[("expressionType", "SQL92"), ("subscription", "a = ")], 23);
     // The pull is rejected because the broker only receives the newer expression with the next heartbeat.
-    bench.pass(1_000);
+    broker.advance_millis(1_000);
     let changes = [("expressionType", "SQL92"), ("subVersion", "2")];
-    let response = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
+    let response = broker.call(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
     assert_eq!(response.code, 25, "{:?}", response.remark);
 }
 
 #[test]
 fn an_offset_reset_is_returned_to_a_held_pull() {
-    let mut bench = bench_with_consumer();
-    bench.produce("t", 0, "one", "");
-    let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "1", "2"), ""));
+    let mut broker = broker_with_consumer();
+    broker.produce("t", 0, "one", "");
+    let id = broker.send(command(PULL_MESSAGE, &pull_fields("t", "0", "1", "2"), ""));
     let fields =
         [("topic", "t"), ("group", "g"), ("queueId", "0"), ("offset", "0"), ("timestamp", "-1"), ("isForce", "true")];
-    assert_eq!(bench.ask(INVOKE_BROKER_TO_RESET_OFFSET, &fields, "").code, 0);
-    let response = bench.answer(id).unwrap();
+    assert_eq!(broker.call(INVOKE_BROKER_TO_RESET_OFFSET, &fields, "").code, 0);
+    let response = broker.take_response(id).unwrap();
     assert_eq!((response.code, response.ext.get("nextBeginOffset")), (21, Some("0")));
     let commit = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "1")];
-    assert_eq!(bench.ask(UPDATE_CONSUMER_OFFSET, &commit, "").remark, None, "commits are accepted again");
+    assert_eq!(broker.call(UPDATE_CONSUMER_OFFSET, &commit, "").remark, None, "commits are accepted again");
 }
 
 #[test]
 fn deleting_a_topic_releases_its_held_pulls() {
-    let mut bench = bench_with_consumer();
-    let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "0", "2"), ""));
-    assert_eq!(bench.answer(id), None);
-    assert_eq!(bench.ask(DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "").code, 0);
-    assert_eq!(bench.answer(id).unwrap().code, 19);
+    let mut broker = broker_with_consumer();
+    let id = broker.send(command(PULL_MESSAGE, &pull_fields("t", "0", "0", "2"), ""));
+    assert_eq!(broker.take_response(id), None);
+    assert_eq!(broker.call(DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "").code, 0);
+    assert_eq!(broker.take_response(id).unwrap().code, 19);
 }
 
 #[test]
 fn offsets_are_committed_and_queried() {
-    let mut bench = bench_with_consumer();
-    bench.produce("t", 0, "one", "");
+    let mut broker = broker_with_consumer();
+    broker.produce("t", 0, "one", "");
     let queue = |group, topic| [("consumerGroup", group), ("topic", topic), ("queueId", "0")];
     let mut check = |code: i32, fields: &[(&str, &str)], expected: (i32, Option<&str>)| {
-        let response = bench.ask(code, fields, "");
+        let response = broker.call(code, fields, "");
         assert_eq!((response.code, response.ext.get("offset")), expected, "{code} {fields:?} {:?}", response.remark);
     };
     check(QUERY_CONSUMER_OFFSET, &queue("g", "t"), (0, Some("0")));
@@ -286,46 +286,47 @@ fn offsets_are_committed_and_queried() {
 #[test]
 fn a_new_group_starts_at_offset_zero_even_for_cold_messages() {
     // With this setting, every message except the newest counts as cold (not in memory).
-    let mut bench = Bench::with("accessMessageInMemoryMaxRatio = 0");
-    bench.create_topic("t");
-    (0..3).for_each(|_| drop(bench.produce("t", 0, "old", "")));
-    let mut position = |queue: &str| {
+    let mut broker = TestBroker::with_config("accessMessageInMemoryMaxRatio = 0");
+    broker.create_topic("t");
+    (0..3).for_each(|_| drop(broker.produce("t", 0, "old", "")));
+    let mut query_offset = |queue: &str| {
         let fields = [("consumerGroup", "new"), ("topic", "t"), ("queueId", queue)];
-        let response = bench.ask(QUERY_CONSUMER_OFFSET, &fields, "");
+        let response = broker.call(QUERY_CONSUMER_OFFSET, &fields, "");
         (response.code, response.ext.get("offset").map(str::to_owned))
     };
-    assert_eq!(position("0"), (0, Some("0".to_owned())));
+    assert_eq!(query_offset("0"), (0, Some("0".to_owned())));
     // An empty queue also yields 0, because its first message may arrive before the client queries the max offset.
-    assert_eq!(position("1"), (0, Some("0".to_owned())));
-    assert_eq!(position("2"), (22, None), "the topic has no such queue");
+    assert_eq!(query_offset("1"), (0, Some("0".to_owned())));
+    assert_eq!(query_offset("2"), (22, None), "the topic has no such queue");
 }
 
 #[test]
 fn a_pull_can_commit_an_offset() {
-    let mut bench = bench_with_consumer();
-    bench.produce("t", 0, "one", "");
-    pull(&mut bench, "0", "1");
-    assert_eq!(bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0), Some(1));
+    let mut broker = broker_with_consumer();
+    broker.produce("t", 0, "one", "");
+    pull(&mut broker, "0", "1");
+    assert_eq!(broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0), Some(1));
 }
 
 #[test]
 fn messages_are_found_by_offset_key_and_time() {
-    let mut bench = bench_with_consumer();
-    bench.produce("t", 0, "one", "KEYS\u{1}k1 k2\u{2}");
-    bench.pass(1_000);
-    bench.produce("t", 0, "two", "KEYS\u{1}k2\u{2}");
-    bench.pass(1_000);
-    let time = (bench.now.wall.0 - 1_000).to_string();
-    let by_time = bench.ask(SEARCH_OFFSET_BY_TIMESTAMP, &[("topic", "t"), ("queueId", "0"), ("timestamp", &time)], "");
+    let mut broker = broker_with_consumer();
+    broker.produce("t", 0, "one", "KEYS\u{1}k1 k2\u{2}");
+    broker.advance_millis(1_000);
+    broker.produce("t", 0, "two", "KEYS\u{1}k2\u{2}");
+    broker.advance_millis(1_000);
+    let time = (broker.now.wall.0 - 1_000).to_string();
+    let by_time =
+        broker.call(SEARCH_OFFSET_BY_TIMESTAMP, &[("topic", "t"), ("queueId", "0"), ("timestamp", &time)], "");
     assert_eq!(by_time.ext.get("offset"), Some("1"));
-    assert_eq!(bench.ask(VIEW_MESSAGE_BY_ID, &[("offset", "0")], "").code, 0);
-    assert_eq!(bench.ask(VIEW_MESSAGE_BY_ID, &[("offset", "5")], "").code, 1);
-    let late = (bench.now.wall.0 + 1).to_string();
+    assert_eq!(broker.call(VIEW_MESSAGE_BY_ID, &[("offset", "0")], "").code, 0);
+    assert_eq!(broker.call(VIEW_MESSAGE_BY_ID, &[("offset", "5")], "").code, 1);
+    let end_time = (broker.now.wall.0 + 1).to_string();
     let key = |key| {
-        [("topic", "t"), ("key", key), ("maxNum", "32"), ("beginTimestamp", "0"), ("endTimestamp", late.as_str())]
+        [("topic", "t"), ("key", key), ("maxNum", "32"), ("beginTimestamp", "0"), ("endTimestamp", end_time.as_str())]
     };
     let lengths: Vec<_> =
-        ["k1", "k2"].map(|name| bench.ask(QUERY_MESSAGE, &key(name), "").body.pieces().len()).to_vec();
+        ["k1", "k2"].map(|name| broker.call(QUERY_MESSAGE, &key(name), "").body.pieces().len()).to_vec();
     assert_eq!(lengths, [1, 2]);
-    assert_eq!(shown(&bench.ask(QUERY_MESSAGE, &key("k3"), "")).0, 22);
+    assert_eq!(response_parts(&broker.call(QUERY_MESSAGE, &key("k3"), "")).0, 22);
 }

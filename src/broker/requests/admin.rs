@@ -20,7 +20,7 @@ use crate::broker::scheduled::timer::handler;
 
 /// These requests also affect in-flight POP messages and retries. Those changes are commit log records, so the
 /// responses wait until the records are durable.
-const CHANGES_PENDING_WORK: [i32; 4] = [
+const CODES_AFFECTING_IN_FLIGHT_MESSAGES: [i32; 4] = [
     request::DELETE_TOPIC_IN_BROKER,
     request::DELETE_SUBSCRIPTIONGROUP,
     request::INVOKE_BROKER_TO_RESET_OFFSET,
@@ -37,7 +37,7 @@ impl Core {
         command: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
-        if CHANGES_PENDING_WORK.contains(&command.code) {
+        if CODES_AFFECTING_IN_FLIGHT_MESSAGES.contains(&command.code) {
             pop::handler::admin::expect_response(self, to)?;
         }
         match command.code {

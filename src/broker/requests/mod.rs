@@ -191,13 +191,13 @@ fn creation_kind(catalogue: &Catalogue, command: &Command) -> Option<CreationKin
 pub(super) fn check_requirements(
     catalogue: &Catalogue,
     leadership: &Leadership,
-    answers: &PendingResponses,
+    responses: &PendingResponses,
     turn: &Turn,
     code: i32,
     requirements: Requirement,
 ) -> Result<(), Error> {
     leadership.check_pre_online(turn, requirements)?;
-    check_leadership(catalogue, leadership, answers, turn, requirements)?;
+    check_leadership(catalogue, leadership, responses, turn, requirements)?;
     check_slave(turn, code, requirements)
 }
 

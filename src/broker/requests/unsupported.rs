@@ -154,34 +154,34 @@ fn static_topics(mappings: &[u8]) -> Option<Vec<String>> {
 #[expect(clippy::disallowed_methods, reason = "the test leaves files as Java does")]
 mod tests {
     use super::*;
-    use crate::broker::testing::Bench;
+    use crate::broker::testing::TestBroker;
     use crate::env::SystemDisk;
     use crate::protocol::body::topic::TopicConfig;
 
     #[test]
     fn unsupported_requests_are_rejected_with_the_feature_name() {
-        let mut bench = Bench::new();
+        let mut broker = TestBroker::new();
         let codes = [
             (request::UPDATE_AND_CREATE_STATIC_TOPIC, "static topics"),
             (request::GET_COLD_DATA_FLOW_CTR_INFO, "cold-data control"),
             (request::SWITCH_TIMER_ENGINE, "RocksDB"),
         ];
         for (code, name) in codes {
-            let response = bench.ask(code, &[], "");
+            let response = broker.call(code, &[], "");
             assert!(response.code == 3 && response.remark.unwrap().contains(name), "{name}");
         }
     }
 
     #[test]
     fn warns_about_timers_stored_in_rocksdb() {
-        let mut bench = Bench::new();
-        bench.create_topic("t");
-        assert_eq!(bench.produce("t", 0, "m", "TIMER_DELAY_SEC\u{1}9\u{2}").code, 0);
-        let core = &bench.machine.core;
+        let mut broker = TestBroker::new();
+        broker.create_topic("t");
+        assert_eq!(broker.produce("t", 0, "m", "TIMER_DELAY_SEC\u{1}9\u{2}").code, 0);
+        let core = &broker.machine.core;
         std::fs::create_dir_all(core.turn.config.store.config_dir()).unwrap();
         let warnings = [(0, 60_000), (0, 1_000), (1, 60_000)].map(|(master_queue_offset, later)| {
             let java =
-                TimerCheckpoint { master_queue_offset, last_read: bench.now.wall.plus(later), ..Default::default() };
+                TimerCheckpoint { master_queue_offset, last_read: broker.now.wall.plus(later), ..Default::default() };
             std::fs::write(core.turn.config.store.config_dir().join("timercheck"), java.encode()).unwrap();
             unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn)
                 .concat()
@@ -192,8 +192,8 @@ mod tests {
 
     #[test]
     fn warns_about_each_kind_of_unsupported_data() {
-        let mut bench = Bench::new();
-        let core = &mut bench.machine.core;
+        let mut broker = TestBroker::new();
+        let core = &mut broker.machine.core;
         let write_file = |file: &str, content: &str| {
             let path = core.turn.config.store.root.join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -214,7 +214,7 @@ mod tests {
         let attributes = [("cleanup.policy".to_owned(), "COMPACTION".to_owned())].into();
         core.metadata
             .topics
-            .put(bench.now.wall, TopicConfig { topic_name: "state".to_owned(), attributes, ..TopicConfig::default() });
+            .put(broker.now.wall, TopicConfig { topic_name: "state".to_owned(), attributes, ..TopicConfig::default() });
         let warnings = unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn);
         let ends: Vec<_> =
             warnings.iter().map(|line| (line.split(' ').nth(3).unwrap(), line.rsplit(' ').next().unwrap())).collect();

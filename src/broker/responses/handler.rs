@@ -52,8 +52,8 @@ pub(crate) enum DurabilityAdvanced {
 impl Core {
     /// Sends a response as soon as its gate is satisfied.
     pub(crate) fn respond(&mut self, to: RequestId, gated: GatedResponse, actions: &mut Vec<Action>) {
-        let (GatedResponse { response, gate: after }, since) = (gated, self.turn.time.steady);
-        match after {
+        let (GatedResponse { response, gate }, now) = (gated, self.turn.time.steady);
+        match gate {
             ResponseGate::Immediate => actions.push(Action::Reply { to, response }),
             ResponseGate::Stored { durability, .. } if durability.is_immediate() => {
                 self.respond_when_slaves_synced(ChangeKind::Message, to, response, actions);
@@ -61,12 +61,12 @@ impl Core {
             ResponseGate::Stored { durability, end } => self.wait_for_log(
                 durability,
                 end,
-                AwaitingDurability { to, response, appended_at: since, is_best_effort: false },
+                AwaitingDurability { to, response, appended_at: now, is_best_effort: false },
             ),
             ResponseGate::BestEffort { durability, end } => self.wait_for_log(
                 durability,
                 end,
-                AwaitingDurability { to, response, appended_at: since, is_best_effort: true },
+                AwaitingDurability { to, response, appended_at: now, is_best_effort: true },
             ),
             ResponseGate::MetadataChanged(file) => {
                 self.respond_when_slaves_synced(ChangeKind::Metadata(file), to, response, actions)
@@ -99,11 +99,11 @@ impl Core {
     fn wait_for_log(&mut self, durability: Durability, end: PhysicalOffset, waiting: AwaitingDurability) {
         let replicated = self.ha.replicated_offset(durability.replicas);
         let slave_timeout = i64::try_from(self.turn.config.replication.slave_timeout.as_millis()).unwrap_or(i64::MAX);
-        let since = waiting.appended_at;
+        let appended_at = waiting.appended_at;
         let deadlines = Deadlines {
-            flush: since.plus(self.turn.sync_flush_timeout_millis()),
-            replicas: since.plus(slave_timeout),
-            commit: since.plus(COMMIT_TIMEOUT_MILLIS),
+            flush: appended_at.plus(self.turn.sync_flush_timeout_millis()),
+            replicas: appended_at.plus(slave_timeout),
+            commit: appended_at.plus(COMMIT_TIMEOUT_MILLIS),
         };
         self.responses.waiters.push(durability, end, deadlines, replicated, waiting);
     }
@@ -117,12 +117,12 @@ impl Core {
             DurabilityAdvanced::Replicated if waiters.is_empty() => return,
             DurabilityAdvanced::Replicated => waiters.on_replicated(|replicas| self.ha.replicated_offset(replicas)),
         };
-        for AwaitingDurability { to, response, appended_at: since, is_best_effort } in reached {
+        for AwaitingDurability { to, response, appended_at, is_best_effort } in reached {
             if is_best_effort {
                 actions.push(Action::Reply { to, response });
                 continue;
             }
-            self.stats.record_put_latency_millis(self.turn.time.steady.since(since));
+            self.stats.record_put_latency_millis(self.turn.time.steady.since(appended_at));
             self.respond_when_slaves_synced(ChangeKind::Message, to, response, actions);
         }
     }
@@ -130,10 +130,10 @@ impl Core {
     /// Responds to the requests whose records did not become durable in time.
     pub(crate) fn respond_to_timed_out(&mut self, actions: &mut Vec<Action>) {
         let steady = self.turn.time.steady;
-        for (timeout, AwaitingDurability { to, response, appended_at: since, is_best_effort }) in
-            self.responses.waiters.expired(steady)
+        for (timeout, AwaitingDurability { to, response, appended_at, is_best_effort }) in
+            self.responses.waiters.take_expired(steady)
         {
-            self.stats.record_put_latency_millis(steady.since(since));
+            self.stats.record_put_latency_millis(steady.since(appended_at));
             let response = match timeout {
                 DurabilityTimeout::Flush | DurabilityTimeout::Replicas if is_best_effort => response,
                 DurabilityTimeout::Flush => responses::flush_timed_out(response),
@@ -146,8 +146,8 @@ impl Core {
 
     /// Fails every response that is waiting for commit log durability.
     pub(crate) fn fail_waiters(&mut self, error: &Error, actions: &mut Vec<Action>) {
-        for AwaitingDurability { to, appended_at: since, .. } in self.responses.waiters.drain() {
-            self.stats.record_put_latency_millis(self.turn.time.steady.since(since));
+        for AwaitingDurability { to, appended_at, .. } in self.responses.waiters.drain() {
+            self.stats.record_put_latency_millis(self.turn.time.steady.since(appended_at));
             actions.push(Action::Reply { to, response: error.to_response() });
         }
     }
@@ -223,10 +223,10 @@ impl Core {
         let ready = match change {
             ChangeKind::Message => {
                 let is_dirty = self.metadata.topics.is_dirty();
-                self.responses.files.respond_when_saved(ConfigFile::Topics, is_dirty, to, response)
+                self.responses.metadata_writes.respond_when_saved(ConfigFile::Topics, is_dirty, to, response)
             }
             ChangeKind::Metadata(file) if !self.is_saved(file) => {
-                self.responses.files.respond_after_next_write(file, to, response);
+                self.responses.metadata_writes.respond_after_next_write(file, to, response);
                 None
             }
             ChangeKind::Metadata(_) => Some(response),
@@ -235,7 +235,7 @@ impl Core {
     }
 
     pub(crate) fn is_saved(&self, file: ConfigFile) -> bool {
-        !self.is_dirty(file) && !self.responses.files.is_writing(file)
+        !self.is_dirty(file) && !self.responses.metadata_writes.is_writing(file)
     }
 
     fn is_dirty(&self, file: ConfigFile) -> bool {
@@ -274,7 +274,7 @@ impl Core {
 pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Command, actions: &mut Vec<Action>) {
     let (turn, leadership) = (&core.turn, &core.ha);
     let end = turn.view.log_range().1;
-    let gated = match leadership.durability_goal(turn, true) {
+    let gated = match leadership.required_durability(turn, true) {
         Ok(durability) => {
             let is_durable = (!durability.flush || end <= turn.view.flushed())
                 && (durability.replicas == 0 || end <= leadership.replicated_offset(durability.replicas))

@@ -104,7 +104,7 @@ pub struct PendingResponses {
     pub slave_sync: SlaveSyncWaiters<RequestId, AwaitingSlaveSync>,
     /// Schedules the writes of the metadata files (`topics.json` and so on), and holds the responses that wait for
     /// them.
-    pub files: Persistence,
+    pub metadata_writes: Persistence,
     /// Responses that wait for the broker's properties file to be written.
     pub config_file: ConfigFileWrites,
 }

@@ -169,7 +169,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     }
 
     /// Removes and returns all waiting responses when this broker stops being the master.
-    pub fn abandon(&mut self) -> Vec<T> {
+    pub fn take_waiters_on_step_down(&mut self) -> Vec<T> {
         self.eligible = Some(Vec::new());
         std::mem::take(&mut self.waiters).into_iter().map(|waiting| waiting.response).collect()
     }

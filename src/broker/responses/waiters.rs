@@ -148,7 +148,7 @@ impl<T> DurabilityWaiters<T> {
     ///
     /// Deadlines are normally in queue order. If they are not, for example after a clock jump, a waiter times out late
     /// but is not lost.
-    pub fn expired(&mut self, now: Moment) -> Vec<(DurabilityTimeout, T)> {
+    pub fn take_expired(&mut self, now: Moment) -> Vec<(DurabilityTimeout, T)> {
         let mut timed_out = Vec::new();
         if self.next_deadline().is_none_or(|deadline| now < deadline) {
             return timed_out;
@@ -249,9 +249,12 @@ mod tests {
     fn oldest_waiters_time_out_first() {
         let mut waiters = three_flush_waiters();
         assert_eq!(waiters.next_deadline(), Some(Moment(5)));
-        assert_eq!(waiters.expired(Moment(6)), vec![(DurabilityTimeout::Flush, 'a'), (DurabilityTimeout::Flush, 'b')]);
+        assert_eq!(
+            waiters.take_expired(Moment(6)),
+            vec![(DurabilityTimeout::Flush, 'a'), (DurabilityTimeout::Flush, 'b')]
+        );
         assert_eq!(waiters.flushed(PhysicalOffset(20)), vec![]);
-        assert_eq!(waiters.expired(Moment(7)), vec![(DurabilityTimeout::Flush, 'c')]);
+        assert_eq!(waiters.take_expired(Moment(7)), vec![(DurabilityTimeout::Flush, 'c')]);
         assert_eq!(waiters.next_deadline(), None);
     }
 
@@ -279,12 +282,12 @@ mod tests {
         assert_eq!(waiters.on_replicated(|_| PhysicalOffset(10)), vec![]);
         assert_eq!(waiters.next_deadline(), Some(Moment(5)));
         assert_eq!(
-            waiters.expired(Moment(5)),
+            waiters.take_expired(Moment(5)),
             vec![(DurabilityTimeout::Replicas, 'b'), (DurabilityTimeout::Replicas, 'c')]
         );
         assert_eq!(waiters.next_deadline(), Some(Moment(9)));
         waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(40), deadlines(19, 15), PhysicalOffset(10), 'd');
-        assert_eq!(waiters.expired(Moment(9)), vec![(DurabilityTimeout::Flush, 'a')]);
+        assert_eq!(waiters.take_expired(Moment(9)), vec![(DurabilityTimeout::Flush, 'a')]);
         assert_eq!(waiters.on_replicated(|_| PhysicalOffset(40)), vec![]);
         assert_eq!(waiters.flushed(PhysicalOffset(40)), vec!['d']);
     }
@@ -298,9 +301,9 @@ mod tests {
         assert_eq!(waiters.flushed(PhysicalOffset(99)), vec![]);
         assert_eq!(waiters.committed(PhysicalOffset(10)), vec!['a']);
         assert_eq!(waiters.next_deadline(), Some(Moment(4)));
-        assert_eq!(waiters.expired(Moment(3)), vec![]);
+        assert_eq!(waiters.take_expired(Moment(3)), vec![]);
         assert_eq!(
-            waiters.expired(Moment(4)),
+            waiters.take_expired(Moment(4)),
             vec![(DurabilityTimeout::Commit, 'b'), (DurabilityTimeout::Commit, 'c')]
         );
         assert!(waiters.is_empty());

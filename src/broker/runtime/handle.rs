@@ -23,7 +23,7 @@ use crate::broker::ha::replication::catch_up::CatchUpStatus;
 use crate::broker::metrics::collector::{MetricsCollector, SnapshotStart};
 use crate::broker::metrics::snapshot::{SnapshotChunk, SnapshotCursor};
 use crate::broker::metrics::stages::StageMetrics;
-use crate::broker::send::handler::fast_path::PlainSend;
+use crate::broker::send::handler::fast_path::FastPathSend;
 
 /// A handle to a running broker. Clones refer to the same broker.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ pub struct Handle {
 /// A request in the mailbox, with the fast-path preparation done by its connection's task.
 pub(crate) struct MailboxRequest {
     pub(crate) request: Request,
-    pub(crate) fast_path: Option<Box<PlainSend>>,
+    pub(crate) fast_path: Option<Box<FastPathSend>>,
 }
 
 /// A broker that has just been started.
@@ -202,7 +202,7 @@ impl Service for Handle {
             request.reply.respond(Error::FastFailure { reason }.to_response());
             return;
         }
-        let fast_path = PlainSend::prepare(&request.command, request.connection.remote());
+        let fast_path = FastPathSend::prepare(&request.command, request.connection.remote());
         let (request, error) = match self.mailbox.try_send(MailboxRequest { request, fast_path }) {
             Ok(()) => return,
             Err(TrySendError::Full(MailboxRequest { request, .. })) => {

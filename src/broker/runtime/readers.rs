@@ -193,7 +193,7 @@ impl Readers {
 
     /// Runs a scan once all connections that will receive its data have outbound capacity. A connection may already
     /// come with a permit, which reserves that capacity.
-    pub(super) fn scan_for(&self, scan: Arc<dyn Scan>, recipients: Vec<(Connection, Option<ReadPermit>)>) {
+    pub(super) fn scan_for_recipients(&self, scan: Arc<dyn Scan>, recipients: Vec<(Connection, Option<ReadPermit>)>) {
         let readers = self.clone();
         self.spawn(async move {
             let (mut permits, mut congested) = (Vec::with_capacity(recipients.len()), Vec::new());

@@ -35,7 +35,7 @@ pub(crate) struct ReplicationTasks<'a> {
     /// The log state that the actor publishes.
     pub(crate) log: watch::Receiver<LogState>,
     /// The channel for link events to the actor.
-    pub(crate) incoming: Sender<LinkEvent>,
+    pub(crate) link_events: Sender<LinkEvent>,
 }
 
 impl ReplicationTasks<'_> {
@@ -95,7 +95,7 @@ impl ReplicationTasks<'_> {
             owner: Arc::clone(self.owner),
             env: self.env.clone(),
             log: self.log.clone(),
-            broker: self.incoming.clone(),
+            broker: self.link_events.clone(),
             leader_source: source,
             locate,
             options: link_options(self.config),
@@ -108,7 +108,8 @@ impl ReplicationTasks<'_> {
         let (local_link, calls) = LocalLink::new();
         let request_address = SocketAddr::new(self.config.addresses.client, self.config.ports.main);
         let options = (link_options(self.config), request_address);
-        let leading = LeaderTask::new(Arc::clone(self.owner), self.env.clone(), log, self.log, self.incoming, options);
+        let leading =
+            LeaderTask::new(Arc::clone(self.owner), self.env.clone(), log, self.log, self.link_events, options);
         drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, leading.run(listener, calls)));
         local_link
     }

@@ -56,7 +56,7 @@ const CONTROL_LIMIT: usize = 256;
 const RESULTS_LIMIT: usize = 4_096;
 
 /// The capacity of the queue of replication link events. A frame holds up to `haTransferBatchSize` bytes.
-const INCOMING_LIMIT: usize = 256;
+const LINK_EVENTS_LIMIT: usize = 256;
 
 /// The capacity of the queue of incoming Raft events.
 const RAFT_EVENTS_LIMIT: usize = 256;
@@ -73,12 +73,12 @@ pub enum StartError {
     Store(#[from] store::Error),
     /// A metadata file cannot be read, and neither can its `.bak` copy.
     #[error(
-        "{folder}/{file} cannot be read ({reason}), and neither can its .bak; restore it, or remove both to start \
+        "{dir}/{file} cannot be read ({reason}), and neither can its .bak; restore it, or remove both to start \
          without it"
     )]
     File {
         /// The directory.
-        folder: String,
+        dir: String,
         /// The file.
         file: &'static str,
         /// The error.
@@ -148,7 +148,7 @@ pub async fn start(
     let (control, control_receiver) = mailbox::bounded(CONTROL_LIMIT);
     let (results, inbound) = mailbox::bounded(RESULTS_LIMIT);
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
-    let (link_events, incoming) = mailbox::bounded(INCOMING_LIMIT);
+    let (link_events, incoming) = mailbox::bounded(LINK_EVENTS_LIMIT);
     let actor = ActorResources {
         readers: Readers::new(store.view(), env.tasks.clone(), (share.clone(), weight), results.clone(), owner.clone()),
         env: env.clone(),
@@ -158,7 +158,7 @@ pub async fn start(
         control: control_receiver,
         missed_closes: Arc::new(AtomicBool::new(false)),
         inbound,
-        incoming,
+        link_events: incoming,
         epoch_file: config.epoch_file(),
         slaves_file: config.store.slaves_file(),
         results,
@@ -173,7 +173,7 @@ pub async fn start(
         escapes: peers.escapes,
         name_servers: peers.name_servers,
         raft_events: raft_event_receiver,
-        envelopes: peers.envelopes,
+        outgoing_raft_messages: peers.envelopes,
         local_links: peers.local_links,
         leader: watch::Sender::new(LeaderEndpoint::default()),
         raft_status: watch::Sender::new(core.ha.raft_status()),
@@ -223,7 +223,7 @@ fn spawn_replication(
         owner: &actor.owner,
         env: &env,
         log: actor.log.subscribe(),
-        incoming: link_events,
+        link_events,
     };
     let upstream = || actor.upstream.subscribe();
     tasks.spawn_slave_sync(actor.client.clone(), upstream(), actor.is_acting_master.subscribe(), actor.results.clone());
@@ -278,7 +278,7 @@ pub fn open(
     let store_owner = owner(config);
     // Check ownership before modifying anything. The store checks again once it holds the lock.
     store::owner::check(&**disk, &config.store, &store_owner)?;
-    let incarnation = BootMarker::inspect(&**disk, config);
+    let boot_marker = BootMarker::inspect(&**disk, config);
     if config.dledger.is_some() {
         discard_log_if_pending(&**disk, &raft_state_file(config), config)?;
     }
@@ -322,18 +322,18 @@ pub fn open(
     if let Some(dledger) = &config.dledger {
         let suspected_loss = match store.has_lost_committed() {
             true => Some(SuspectedLogLoss::Unknown),
-            false => incarnation.lost_power.then_some(SuspectedLogLoss::Tail),
+            false => boot_marker.lost_power.then_some(SuspectedLogLoss::Tail),
         };
         let hard_state = open_state(&**disk, &raft_state_file(config), dledger, &loaded.epochs, suspected_loss)?;
-        incarnation.save(&**disk)?;
+        boot_marker.save(&**disk)?;
         let new_dledger_member = new_dledger_member(dledger, hard_state, store.committed(), now.steady, seed);
         core.ha.join_group(new_dledger_member.with_missing_messages(store.has_lost_messages()));
         replay_metadata(&mut core.metadata, &mut core.consumption, &core.ha, &core.turn, now.wall)
             .map_err(StartError::MetadataChanges)?;
     } else if let Some(mode) = &config.controller_mode {
-        let may_have_lost_log = incarnation.lost_power || store.has_lost_committed() || store.written().0 == 0;
+        let may_have_lost_log = boot_marker.lost_power || store.has_lost_committed() || store.written().0 == 0;
         let restored = controller_mode::load_identity(&**disk, (config, mode), may_have_lost_log)?;
-        incarnation.save(&**disk)?;
+        boot_marker.save(&**disk)?;
         core.ha.replica = Some(Box::new(Replica::new((config, mode), restored, now.steady, seed)));
     }
     Ok((store, core))
@@ -431,7 +431,7 @@ fn load_epochs(
     config: &Broker,
     disk: &dyn Disk,
     store: &Store,
-    birth: Option<EpochSeed>,
+    epoch_seed: Option<EpochSeed>,
 ) -> Result<(Epochs, bool), StartError> {
     let path = config.epoch_file();
     let to_error = |reason: String| StartError::Epochs { path: path.display().to_string(), reason };
@@ -452,13 +452,13 @@ fn load_epochs(
     let (first, end) = store.view().log_range();
     // Drop epochs that start beyond the end of the log, because their data was lost.
     epochs.truncate(end + 1);
-    if let Some(birth) = birth {
+    if let Some(epoch_seed) = epoch_seed {
         if epochs.newest().is_none() && end > first {
             epochs.begin(Epoch { number: 1, start: first });
         }
         epochs.trim_before(first);
         let mut with_new_epoch = epochs.clone();
-        with_new_epoch.begin(Epoch { number: epochs.next_number(birth), start: end });
+        with_new_epoch.begin(Epoch { number: epochs.next_number(epoch_seed), start: end });
         match disk.replace(&path, with_new_epoch.to_file().as_bytes(), Some(&backup)) {
             Ok(()) => epochs = with_new_epoch,
             Err(error) if is_disk_full(&error) => {
@@ -481,7 +481,7 @@ mod tests {
         const ACTING: &str = "enableSlaveActingMaster = true\ntotalReplicas = 2";
         let check = |keys: &str, files: &[(&str, &str)], expected: Option<&str>| {
             let dir = tempfile::tempdir().unwrap();
-            let config = crate::broker::testing::broker(dir.path(), keys);
+            let config = crate::broker::testing::broker_config(dir.path(), keys);
             for (name, content) in files {
                 SystemDisk.replace(&dir.path().join(name), content.as_bytes(), None).unwrap();
             }

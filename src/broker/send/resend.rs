@@ -28,7 +28,7 @@ pub(super) fn without_stale_properties(
         return None;
     }
     let mut stale = stale_delays(turn, header, client_properties).to_vec();
-    if is_committed_elsewhere(header, client_properties) {
+    if is_committed_by_other_group(header, client_properties) {
         stale.push(key::TRANSACTION_PREPARED);
     }
     // A broker sets WAIT=false on a retry; the new message must be acknowledged as safely as any other.
@@ -73,7 +73,7 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
 
 /// Returns whether `TRAN_MSG` is left over from a committed transaction of another producer group. A half message read
 /// from a system topic does not count: it is uncommitted and still names its destination in `REAL_TOPIC`.
-fn is_committed_elsewhere(header: &SendRequest<'_>, client_properties: &str) -> bool {
+fn is_committed_by_other_group(header: &SendRequest<'_>, client_properties: &str) -> bool {
     let has = |name| properties::get(client_properties, name).is_some();
     let is_of_other_group =
         properties::get(client_properties, key::PRODUCER_GROUP).is_some_and(|group| group != header.producer_group);

@@ -1,6 +1,6 @@
 //! Test helpers that send messages and read them back from the store.
 
-use crate::broker::testing::{Bench, topic_fields};
+use crate::broker::testing::{TestBroker, topic_fields};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{QueueId, QueueOffset};
@@ -9,37 +9,37 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::{NewMessage, ReadMode, ScanLimit};
 
 /// Creates a broker that has a topic `t` with two queues. `config_lines` are added to its `[[broker]]` table.
-pub(crate) fn bench(lines: &str) -> Bench {
-    let mut bench = Bench::with(lines);
-    bench.create_topic("t");
-    bench
+pub(crate) fn broker_with_topic(config_lines: &str) -> TestBroker {
+    let mut broker = TestBroker::with_config(config_lines);
+    broker.create_topic("t");
+    broker
 }
 
 /// Creates or updates a topic, with some header fields changed.
-pub(crate) fn update_topic(bench: &mut Bench, topic: &str, changes: &[(&str, &str)]) {
+pub(crate) fn update_topic(broker: &mut TestBroker, topic: &str, changes: &[(&str, &str)]) {
     let fields = [&topic_fields(topic), changes].concat();
-    assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
+    assert_eq!(broker.call(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
 }
 
 /// Sends a message with these properties to queue 0, asserts that it succeeds, and returns the response.
-pub(crate) fn send(bench: &mut Bench, topic: &str, body: &str, given: &[(&str, &str)]) -> Command {
-    let answer = bench.produce(topic, 0, body, &properties::from_pairs(given.iter().copied()));
-    assert_eq!(answer.code, 0, "{:?}", answer.remark);
-    answer
+pub(crate) fn send(broker: &mut TestBroker, topic: &str, body: &str, property_pairs: &[(&str, &str)]) -> Command {
+    let response = broker.produce(topic, 0, body, &properties::from_pairs(property_pairs.iter().copied()));
+    assert_eq!(response.code, 0, "{:?}", response.remark);
+    response
 }
 
 /// Returns the messages in queue 0 of a topic.
-pub(crate) fn messages(bench: &Bench, topic: &str) -> Vec<NewMessage> {
+pub(crate) fn messages(broker: &TestBroker, topic: &str) -> Vec<NewMessage> {
     let limit = ScanLimit { messages: 1_000, bytes: usize::MAX };
-    let run =
-        bench.machine.store.view().scan_queue(topic, QueueId(0), QueueOffset(0), limit, ReadMode::Blocking).unwrap();
-    let records = run.entries.into_iter().filter_map(|entry| entry.record);
+    let scanned =
+        broker.machine.store.view().scan_queue(topic, QueueId(0), QueueOffset(0), limit, ReadMode::Blocking).unwrap();
+    let records = scanned.entries.into_iter().filter_map(|entry| entry.record);
     records.map(|bytes| NewMessage::from_record(&RecordView::parse(&bytes, BodyCrc::Check).unwrap(), &bytes)).collect()
 }
 
 /// Returns the concatenated bodies of the messages in queue 0.
-pub(crate) fn bodies(bench: &Bench, topic: &str) -> String {
-    messages(bench, topic).iter().map(|message| String::from_utf8_lossy(&message.body)).collect()
+pub(crate) fn bodies(broker: &TestBroker, topic: &str) -> String {
+    messages(broker, topic).iter().map(|message| String::from_utf8_lossy(&message.body)).collect()
 }
 
 pub(crate) fn property<'m>(message: &'m NewMessage, name: &str) -> Option<&'m str> {
@@ -47,22 +47,22 @@ pub(crate) fn property<'m>(message: &'m NewMessage, name: &str) -> Option<&'m st
 }
 
 /// Advances the simulated time in steps of half a second.
-pub(crate) fn wait(bench: &mut Bench, seconds: i64) {
-    (0..2 * seconds).for_each(|_| bench.pass(500));
+pub(crate) fn advance_seconds(broker: &mut TestBroker, seconds: i64) {
+    (0..2 * seconds).for_each(|_| broker.advance_millis(500));
 }
 
 /// Makes retention delete the first commit log file. Messages in it that still await delivery are first appended to the
 /// log again. Advances the simulated time by 90 s.
 #[expect(clippy::disallowed_methods, reason = "the test makes a file old")]
-pub(crate) fn expire_first_file(bench: &mut Bench) {
-    while bench.machine.store.written().0 < 1_100_000 {
-        bench.produce("filler", 0, &"x".repeat(2_000), "");
+pub(crate) fn expire_first_file(broker: &mut TestBroker) {
+    while broker.machine.store.written().0 < 1_100_000 {
+        broker.produce("filler", 0, &"x".repeat(2_000), "");
     }
-    let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+    let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
     std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     for _ in 0..90 {
-        bench.ask(request::DELETE_EXPIRED_COMMITLOG, &[], "");
-        bench.pass(1_000);
+        broker.call(request::DELETE_EXPIRED_COMMITLOG, &[], "");
+        broker.advance_millis(1_000);
     }
     assert!(!file.exists());
 }

@@ -42,26 +42,26 @@ use crate::broker::metrics::handler::topic_group_count;
 /// An arbitrary wall-clock time at which tests start.
 pub(super) const START: Millis = Millis(1_700_000_000_000);
 /// The start time on both the wall clock and the monotonic clock.
-const STARTED: Now = Now { wall: START, steady: Moment(0) };
+const START_CLOCKS: Now = Now { wall: START, steady: Moment(0) };
 
 /// The maximum number of turns that a broker may take to become idle.
 const TURNS_MAX: usize = 1_000;
 
 /// A broker under test, with its simulated time and the outputs it has produced.
-pub(crate) struct Bench {
+pub(crate) struct TestBroker {
     pub(super) machine: Machine,
     pub(super) now: Now,
     pub(super) replies: Vec<(RequestId, Command)>,
     /// Actions that the harness only records, such as those for clients, NameServers and the broker's properties file.
-    pub(super) outside: Vec<Action>,
+    pub(super) recorded_actions: Vec<Action>,
     /// Whether writes of metadata files succeed. While this is false, they fail with "no space".
-    pub(super) disk_works: bool,
+    pub(super) metadata_writes_succeed: bool,
     /// The metadata files that the broker has tried to write, in order.
-    pub(super) written: Vec<ConfigFile>,
+    pub(super) written_files: Vec<ConfigFile>,
     /// The duration reported for each commit log write.
-    pub(super) append_takes: Duration,
+    pub(super) append_duration: Duration,
     /// Whether store jobs run. While this is false, nothing is flushed.
-    pub(super) jobs_run: bool,
+    pub(super) store_jobs_enabled: bool,
     /// The number of reads for pulls and scans so far. A real broker runs each as a task of its own.
     pub(super) reads: usize,
     /// The number of turns after which a real broker would have yielded to other tasks.
@@ -70,25 +70,25 @@ pub(crate) struct Bench {
     jobs: Vec<Job>,
     inputs: Inputs,
     disk: Arc<dyn Disk>,
-    requests: u64,
+    next_request_id: u64,
     /// The store's directory, which is deleted on drop.
     _dir: tempfile::TempDir,
 }
 
 /// Returns the configuration of broker `b` in cluster `c`, with `config_lines` added to its `[[broker]]` table.
-pub(super) fn broker(root: &Path, lines: &str) -> Arc<Broker> {
+pub(super) fn broker_config(root: &Path, config_lines: &str) -> Arc<Broker> {
     let text = format!(
         "[[broker]]\nbrokerName = \"b\"\nbrokerClusterName = \"c\"\nlistenPort = 10911\nstorePathRootDir = {root:?}\n\
-         mappedFileSizeCommitLog = 1048576\nmaxMessageSize = 2048\n{lines}\n"
+         mappedFileSizeCommitLog = 1048576\nmaxMessageSize = 2048\n{config_lines}\n"
     );
-    let outside = HostEnv {
+    let host_env = HostEnv {
         read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
         var: Box::new(|_| None),
         local_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
         current_dir: root.to_owned(),
         cores: 2,
     };
-    match Config::load(Path::new("container.toml"), text.as_bytes(), &outside) {
+    match Config::load(Path::new("container.toml"), text.as_bytes(), &host_env) {
         Ok((config, _)) => Arc::new(config.brokers[0].clone()),
         Err(errors) => panic!("{errors}"),
     }
@@ -119,54 +119,54 @@ pub(super) fn command(code: i32, fields: &[(&str, &str)], body: impl Into<Bytes>
 }
 
 /// Returns a response's code, remark and body text.
-pub(super) fn shown(answer: &Command) -> (i32, String, String) {
-    let body = String::from_utf8_lossy(&answer.body.to_bytes()).into_owned();
-    (answer.code, answer.remark.clone().unwrap_or_default(), body)
+pub(super) fn response_parts(response: &Command) -> (i32, String, String) {
+    let body = String::from_utf8_lossy(&response.body.to_bytes()).into_owned();
+    (response.code, response.remark.clone().unwrap_or_default(), body)
 }
 
-impl Bench {
-    pub(super) fn new() -> Bench {
-        Bench::with("")
+impl TestBroker {
+    pub(super) fn new() -> TestBroker {
+        TestBroker::with_config("")
     }
 
     /// Creates a broker with extra lines in its `[[broker]]` table.
-    pub(super) fn with(lines: &str) -> Bench {
+    pub(super) fn with_config(config_lines: &str) -> TestBroker {
         let dir = tempfile::tempdir().unwrap();
-        let config = broker(dir.path(), lines);
+        let config = broker_config(dir.path(), config_lines);
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-        let mut bench = Bench {
-            machine: open(config, &disk, &LoadedMetadata::default(), STARTED),
-            now: STARTED,
+        let mut broker = TestBroker {
+            machine: open(config, &disk, &LoadedMetadata::default(), START_CLOCKS),
+            now: START_CLOCKS,
             replies: Vec::new(),
-            outside: Vec::new(),
-            disk_works: true,
-            written: Vec::new(),
-            append_takes: Duration::ZERO,
-            jobs_run: true,
+            recorded_actions: Vec::new(),
+            metadata_writes_succeed: true,
+            written_files: Vec::new(),
+            append_duration: Duration::ZERO,
+            store_jobs_enabled: true,
             reads: 0,
             yields: 0,
             inputs: Inputs::default(),
             jobs: Vec::new(),
             disk,
-            requests: 0,
+            next_request_id: 0,
             _dir: dir,
         };
-        bench.settle();
-        bench.outside.clear();
-        bench.written.clear();
-        bench
+        broker.run_until_idle();
+        broker.recorded_actions.clear();
+        broker.written_files.clear();
+        broker
     }
 
     /// Simulates a process crash and opens the store again. Of the metadata files, only the topic table survives.
-    pub(super) fn reopen(self) -> Bench {
-        let Bench { machine: Machine { core, store, .. }, .. } = self;
+    pub(super) fn crash_and_reopen(self) -> TestBroker {
+        let TestBroker { machine: Machine { core, store, .. }, .. } = self;
         let config = Arc::clone(&core.turn.config);
         let loaded = LoadedMetadata { topics: Some(core.metadata.topics.to_json()), ..LoadedMetadata::default() };
         drop((core, store));
         let machine = open(config, &self.disk, &loaded, self.now);
-        let mut bench = Bench { machine, inputs: Inputs::default(), jobs: Vec::new(), ..self };
-        bench.settle();
-        bench
+        let mut broker = TestBroker { machine, inputs: Inputs::default(), jobs: Vec::new(), ..self };
+        broker.run_until_idle();
+        broker
     }
 
     /// Sends a request from client 1 and returns its id.
@@ -175,72 +175,72 @@ impl Bench {
     }
 
     pub(super) fn send_from(&mut self, connection: u64, command: Command) -> RequestId {
-        let id = RequestId(self.requests);
-        self.requests += 1;
+        let id = RequestId(self.next_request_id);
+        self.next_request_id += 1;
         let event = Event::Request { id, client: client(connection), command };
-        self.event(event);
+        self.handle_event(event);
         id
     }
 
     /// Sends requests from client 1 in one turn. If `use_fast_path` is false, sends take the general path.
-    pub(super) fn send_together(&mut self, commands: &[Command], is_prepared: bool) {
+    pub(super) fn send_together(&mut self, commands: &[Command], use_fast_path: bool) {
         for command in commands.iter().cloned() {
-            let request = Event::Request { id: RequestId(self.requests), client: client(1), command };
-            self.requests += 1;
-            match is_prepared {
+            let request = Event::Request { id: RequestId(self.next_request_id), client: client(1), command };
+            self.next_request_id += 1;
+            match use_fast_path {
                 true => self.inputs.push(Input::Event(request)),
                 false => self.inputs.push_prepared(request, None),
             }
         }
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Sends a request and returns its response. Panics if the response is not immediate.
-    pub(super) fn ask(&mut self, code: i32, fields: &[(&str, &str)], body: &str) -> Command {
+    pub(super) fn call(&mut self, code: i32, fields: &[(&str, &str)], body: &str) -> Command {
         let id = self.send(command(code, fields, body.to_owned()));
-        self.answer(id).unwrap_or_else(|| panic!("request {code} got no response: {:?}", self.outside))
+        self.take_response(id).unwrap_or_else(|| panic!("request {code} got no response: {:?}", self.recorded_actions))
     }
 
     /// Removes and returns the response to a request, if there is one yet.
-    pub(super) fn answer(&mut self, id: RequestId) -> Option<Command> {
+    pub(super) fn take_response(&mut self, id: RequestId) -> Option<Command> {
         let index = self.replies.iter().position(|(to, _)| *to == id)?;
         Some(self.replies.remove(index).1)
     }
 
-    pub(super) fn event(&mut self, event: Event) {
+    pub(super) fn handle_event(&mut self, event: Event) {
         self.inputs.push(Input::Event(event));
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Collects the broker's metrics as a scrape would.
     pub(super) fn snapshot(&mut self) -> Snapshot {
         let (snapshot, cursor) = self.machine.core.begin_snapshot(self.now);
         let mut slots = SeriesSlots::default();
-        let (mut seen, mut next) = (
+        let (mut builder, mut next) = (
             SnapshotBuilder::new(snapshot, topic_group_count(&self.machine.core.consumption), &mut slots),
             Some(cursor),
         );
         while let Some(cursor) = next {
-            let (piece, rest) = self.machine.core.next_chunk(cursor);
+            let (chunk, rest) = self.machine.core.next_chunk(cursor);
             next = rest;
-            seen.add(piece, &self.machine.store.view(), ReadMode::Blocking);
+            builder.add(chunk, &self.machine.store.view(), ReadMode::Blocking);
         }
-        seen.finish().0
+        builder.finish().0
     }
 
     /// Advances the simulated time and runs the broker until it is idle.
-    pub(super) fn pass(&mut self, millis: i64) {
+    pub(super) fn advance_millis(&mut self, millis: i64) {
         self.now = self.now.plus(millis);
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Runs turns until the broker is idle.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         for _ in 0..TURNS_MAX {
             let (did_something, events_out) = self.turn();
             self.yields += usize::from(self.inputs.must_yield());
             events_out.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
-            if self.jobs_run {
+            if self.store_jobs_enabled {
                 self.jobs.drain(..).for_each(|job| self.inputs.push(Input::Job(job.run(&*self.disk))));
             }
             if self.inputs.is_empty() && !did_something {
@@ -262,11 +262,11 @@ impl Bench {
         let mut host = TestHost {
             view: self.machine.store.view(),
             replies: &mut self.replies,
-            outside: &mut self.outside,
-            written: &mut self.written,
+            recorded_actions: &mut self.recorded_actions,
+            written_files: &mut self.written_files,
             reads: &mut self.reads,
-            disk_works: self.disk_works,
-            append_takes: self.append_takes,
+            metadata_writes_succeed: self.metadata_writes_succeed,
+            append_duration: self.append_duration,
             did_something: false,
             events_out: Vec::new(),
             jobs: Vec::new(),
@@ -278,44 +278,44 @@ impl Bench {
     }
 
     /// Appends a message as if it had been replicated from the master.
-    pub(super) fn copied(&mut self, message: NewMessage) {
+    pub(super) fn append_as_replicated(&mut self, message: NewMessage) {
         let messages = Append { messages: smallvec::smallvec![message] };
         let store = &mut self.machine.store;
         assert!(store.lead());
         store.append(&[messages], self.now.wall).pop().unwrap().unwrap();
         store.follow_master();
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Creates a topic of two queues as an administrator does.
     pub(super) fn create_topic(&mut self, topic: &str) {
-        let answer = self.ask(request::UPDATE_AND_CREATE_TOPIC, &topic_fields(topic), "");
-        assert_eq!(answer.code, 0, "{:?}", answer.remark);
+        let response = self.call(request::UPDATE_AND_CREATE_TOPIC, &topic_fields(topic), "");
+        assert_eq!(response.code, 0, "{:?}", response.remark);
     }
 
     /// Creates a group as an administrator does.
     pub(super) fn create_group(&mut self, group: &str) {
         let body = format!(r#"{{"groupName":"{group}"}}"#);
-        let answer = self.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body);
-        assert_eq!(answer.code, 0, "{:?}", answer.remark);
+        let response = self.call(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body);
+        assert_eq!(response.code, 0, "{:?}", response.remark);
     }
 
     /// Sends a message and returns the response.
     pub(super) fn produce(&mut self, topic: &str, queue: i32, body: &str, properties: &str) -> Command {
         let queue = queue.to_string();
         let fields = send_fields(topic, &queue, properties);
-        self.ask(request::SEND_MESSAGE_V2, &fields, body)
+        self.call(request::SEND_MESSAGE_V2, &fields, body)
     }
 
     /// Sends a heartbeat from `client-<connection>`, as a consumer of `topics` in `group` and as a producer of group
     /// `p`. Returns the response.
-    pub(super) fn beat(&mut self, connection: u64, group: &str, topics: &[&str]) -> Command {
+    pub(super) fn heartbeat(&mut self, connection: u64, group: &str, topics: &[&str]) -> Command {
         let subscription = |topic: &&str| SubscriptionData {
             topic: (*topic).to_owned(),
             sub_string: "*".to_owned(),
             ..SubscriptionData::default()
         };
-        let beat = HeartbeatData {
+        let heartbeat_data = HeartbeatData {
             client_id: format!("client-{connection}"),
             consumer_data_set: vec![ConsumerData {
                 group_name: group.to_owned(),
@@ -325,12 +325,12 @@ impl Bench {
             producer_data_set: vec![ProducerData { group_name: "p".to_owned() }],
             ..HeartbeatData::default()
         };
-        let id = self.send_from(connection, command(request::HEART_BEAT, &[], json::to_java(&beat)));
-        self.answer(id).unwrap()
+        let id = self.send_from(connection, command(request::HEART_BEAT, &[], json::to_java(&heartbeat_data)));
+        self.take_response(id).unwrap()
     }
 
     /// Commits an offset of queue 0.
-    pub(super) fn commit(&mut self, topic: &str, group: &str, offset: i64) {
+    pub(super) fn commit_offset(&mut self, topic: &str, group: &str, offset: i64) {
         self.machine.core.consumption.offsets.commit(self.now.wall, topic, group, QueueId(0), QueueOffset(offset));
     }
 }
@@ -339,11 +339,11 @@ impl Bench {
 struct TestHost<'a> {
     view: View,
     replies: &'a mut Vec<(RequestId, Command)>,
-    outside: &'a mut Vec<Action>,
-    written: &'a mut Vec<ConfigFile>,
+    recorded_actions: &'a mut Vec<Action>,
+    written_files: &'a mut Vec<ConfigFile>,
     reads: &'a mut usize,
-    disk_works: bool,
-    append_takes: Duration,
+    metadata_writes_succeed: bool,
+    append_duration: Duration,
     /// Whether the turn did work, in which case another turn may be needed.
     did_something: bool,
     events_out: Vec<Event>,
@@ -353,12 +353,12 @@ struct TestHost<'a> {
 impl Host for TestHost<'_> {
     fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         self.did_something = true;
-        (work(), self.append_takes)
+        (work(), self.append_duration)
     }
 
     fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<PrePersistHook>) {
-        let result = if self.disk_works { Ok(()) } else { Err("no space".to_owned()) };
-        self.written.push(file);
+        let result = if self.metadata_writes_succeed { Ok(()) } else { Err("no space".to_owned()) };
+        self.written_files.push(file);
         self.events_out.push(Event::Persisted { file, result });
     }
 
@@ -378,7 +378,7 @@ impl Host for TestHost<'_> {
             Action::SaveSlaves { .. } => Event::SlavesSaved { result: Ok(()) },
             action => match self.read(action) {
                 Ok(event) => event,
-                Err(action) => return self.outside.push(*action),
+                Err(action) => return self.recorded_actions.push(*action),
             },
         };
         self.events_out.push(event);
@@ -417,9 +417,9 @@ impl TestHost<'_> {
                 Event::RecordRead { then, record }
             }
             Action::ReadDelayed { level, from } => {
-                let units =
+                let delayed_entries =
                     readers::read_delayed_entries(view, level, from, read_mode).map_err(|error| error.to_string());
-                Event::DelayedRead { level, from, entries: units }
+                Event::DelayedRead { level, from, entries: delayed_entries }
             }
             Action::Scan(scan) => scan.run(view),
             Action::FindOffsets { search } => {

@@ -55,13 +55,13 @@ pub struct EndRequest {
 #[derive(Clone, Debug)]
 pub struct Request {
     /// The request to respond to.
-    pub to: RequestId,
+    pub request_id: RequestId,
     /// Whether the client reads the response, that is, the request is not one-way.
     pub expects_response: bool,
     /// The commit log offset of the half message.
     pub physical: PhysicalOffset,
     /// The producer's decision, or `None` if an operator wants checks to resume.
-    pub end: Option<EndRequest>,
+    pub end_request: Option<EndRequest>,
 }
 
 /// The result of an accepted request.
@@ -73,8 +73,13 @@ enum Disposition {
 }
 
 impl Request {
-    fn pending_write(&self, closed_half: Option<OpenHalf>, step: WriteKind) -> TransactionWrite {
-        TransactionWrite { to: Some(self.to), expects_response: self.expects_response, closed_half, kind: step }
+    fn pending_write(&self, closed_half: Option<OpenHalf>, write_kind: WriteKind) -> TransactionWrite {
+        TransactionWrite {
+            request_id: Some(self.request_id),
+            expects_response: self.expects_response,
+            closed_half,
+            kind: write_kind,
+        }
     }
 }
 
@@ -90,9 +95,9 @@ impl Transactions {
         destination: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
-        let open = request.end.as_ref().and_then(|end| self.open_at(end.offset, request.physical));
+        let open = request.end_request.as_ref().and_then(|end| self.open_at(end.offset, request.physical));
         let cached = open.and_then(|offset| self.table.take_cached(offset));
-        if let (Some(end), Some(half)) = (&request.end, cached) {
+        if let (Some(end), Some(half)) = (&request.end_request, cached) {
             validate_end(turn, end, &half)?;
             self.end_transaction(turn, (&request, end), *half, (open, None), destination, effects)?;
         } else {
@@ -106,7 +111,7 @@ impl Transactions {
     }
 
     fn read_requested_half(&self, request: Request) -> TransactionEffect {
-        let open = request.end.as_ref().and_then(|end| self.table.get(end.offset));
+        let open = request.end_request.as_ref().and_then(|end| self.table.get(end.offset));
         let lookup = HalfLookup {
             physical: request.physical,
             needs_outcome: open.is_none_or(|half| half.is_inherited && half.is_copy),
@@ -120,7 +125,8 @@ impl Transactions {
         }
         let reason =
             "the broker is still loading its open transactions and will check back with the producer group".to_owned();
-        effects.push(TransactionEffect::Reply { to: request.to, response: Error::Busy { reason }.to_response() });
+        effects
+            .push(TransactionEffect::Reply { to: request.request_id, response: Error::Busy { reason }.to_response() });
     }
 
     pub(super) fn release_parked(&mut self, turn: &Turn, effects: &mut dyn Effects<TransactionEffect>) {
@@ -129,7 +135,7 @@ impl Transactions {
                 self.read_requested_half(request)
             } else {
                 let error = Error::MasterOnlyOperation { broker: turn.identity.name.clone() };
-                TransactionEffect::Reply { to: request.to, response: error.to_response() }
+                TransactionEffect::Reply { to: request.request_id, response: error.to_response() }
             });
         }
     }
@@ -159,7 +165,7 @@ impl Transactions {
             Ok(Disposition::Duplicate) => self.park(request, effects),
             Err(error) => {
                 tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "transaction request rejected");
-                effects.push(TransactionEffect::Reply { to: request.to, response: error.to_response() });
+                effects.push(TransactionEffect::Reply { to: request.request_id, response: error.to_response() });
             }
         }
         None
@@ -187,16 +193,16 @@ impl Transactions {
         };
         let is_undecided =
             outcome == TransactionOutcome::GivenUp || outcome == TransactionOutcome::Unknown && open.is_some();
-        let Some(end) = &request.end else {
+        let Some(end) = &request.end_request else {
             if !is_undecided {
                 return Err(already_ended_error(outcome));
             }
             let props = TransactionProperties::parse(&message.properties);
             destination(props.topic, props.queue(), request.physical)?.ok_or(TOPIC_DELETED)?;
             let copy = self.record_builder.copy_half(turn, message, 0);
-            let step = WriteKind::Copy { copy: Box::new(copy.clone()), fingerprint, sends_check: false };
+            let write_kind = WriteKind::Copy { copy: Box::new(copy.clone()), fingerprint, sends_check: false };
             let closed_half = open.and_then(|offset| self.table.remove(offset));
-            self.write(turn, Some(copy), request.pending_write(closed_half, step), effects);
+            self.write(turn, Some(copy), request.pending_write(closed_half, write_kind), effects);
             return Ok(Disposition::Appending);
         };
         if half_offset != Some(end.offset) {
@@ -233,15 +239,15 @@ impl Transactions {
             fingerprint,
             outcome,
         });
-        let (message, step) = match end.decision {
+        let (message, write_kind) = match end.decision {
             Decision::Rollback => (None, WriteKind::Rollback { topic, ended: ended(TransactionOutcome::RolledBack) }),
             Decision::Commit => {
-                let step =
+                let write_kind =
                     WriteKind::Commit { topic, born: half.message.born, ended: ended(TransactionOutcome::Committed) };
-                (Some(half.into_committed(request.physical)), step)
+                (Some(half.into_committed(request.physical)), write_kind)
             }
         };
-        self.write(turn, message, request.pending_write(closed_half, step), effects);
+        self.write(turn, message, request.pending_write(closed_half, write_kind), effects);
         Ok(())
     }
 }

@@ -72,7 +72,7 @@ pub(crate) fn handle(
         };
         (header.commit_log_offset, Some(end))
     };
-    let request = Request { to, expects_response: !command.is_oneway(), physical, end };
+    let request = Request { request_id: to, expects_response: !command.is_oneway(), physical, end_request: end };
     crate::broker::requests::deferred(transactions.handle_request(
         turn,
         request,
@@ -86,8 +86,8 @@ pub(in crate::broker) fn on_read_done(core: &mut Core, result: TransactionReadRe
     let Core { transactions, metadata: catalogue, turn, .. } = core;
     let destination = |topic: &str, queue, at| catalogue.destination_queue(turn, topic, queue, at);
     match transactions.on_read_done(turn, result, &destination, actions) {
-        Some(Request { to, expects_response: true, .. }) => respond_to_duplicate(core, to, ok(), actions),
-        Some(Request { to, .. }) => actions.push(Action::Reply { to, response: ok() }),
+        Some(Request { request_id: to, expects_response: true, .. }) => respond_to_duplicate(core, to, ok(), actions),
+        Some(Request { request_id: to, .. }) => actions.push(Action::Reply { to, response: ok() }),
         None => {}
     }
 }
@@ -111,12 +111,12 @@ pub(in crate::broker) fn on_write_done(
     if let (false, Err(error)) = (write.expects_response, &result) {
         tracing::warn!(broker = %turn.identity, %error, "cannot write a transaction record; the transaction stays open until the next check round");
     }
-    let (to, expects_response) = (write.to, write.expects_response);
+    let (to, expects_response) = (write.request_id, write.expects_response);
     transactions.on_write_done(turn, write, result.as_ref().ok());
     let Some(to) = to else { return };
     let after = result.and_then(|Appended { end, .. }| {
         Ok(if expects_response {
-            ResponseGate::Stored { durability: core.ha.durability_goal(&core.turn, true)?, end }
+            ResponseGate::Stored { durability: core.ha.required_durability(&core.turn, true)?, end }
         } else {
             ResponseGate::Immediate
         })

@@ -98,7 +98,7 @@ pub struct Transactions {
 #[derive(Debug)]
 pub struct TransactionWrite {
     /// The request that waits for the append, if any.
-    pub to: Option<RequestId>,
+    pub request_id: Option<RequestId>,
     /// Whether the client reads the response, in which case the records must be durable first.
     pub expects_response: bool,
     /// The half message that the append ends. It is out of the table during the append and is put back on failure.
@@ -140,7 +140,7 @@ impl WriteKind {
 
 impl TransactionWrite {
     fn internal(closed_half: Option<OpenHalf>, kind: WriteKind) -> TransactionWrite {
-        TransactionWrite { to: None, expects_response: false, closed_half, kind }
+        TransactionWrite { request_id: None, expects_response: false, closed_half, kind }
     }
 
     /// Returns the destination topic if the append commits a message.
@@ -152,7 +152,7 @@ impl TransactionWrite {
     /// Returns whether the append only copies a half message to the end of the commit log.
     #[must_use]
     pub fn is_copy_forward(&self) -> bool {
-        self.to.is_none() && matches!(self.kind, WriteKind::Copy { sends_check: false, .. })
+        self.request_id.is_none() && matches!(self.kind, WriteKind::Copy { sends_check: false, .. })
     }
 
     /// Whether a transaction is given up.

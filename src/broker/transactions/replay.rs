@@ -96,11 +96,11 @@ impl Transactions {
     ) {
         let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= turn.view.dispatched()) else { return };
         if replay.next.is_none() {
-            let [halves, operations] =
+            let [halves, op_records] =
                 [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, QUEUE));
             let saved = saved();
             // Offsets saved with a longer commit log may have passed half messages that are still open in this one.
-            let is_ahead = saved.half_offset > halves.max || saved.op_offset > operations.max;
+            let is_ahead = saved.half_offset > halves.max || saved.op_offset > op_records.max;
             let trusted = if is_ahead { CheckpointOffsets::default() } else { saved };
             // Half messages already in the table arrived after the role change and need no replay.
             let inherited = self.table.iter_after(None).next().map_or(halves.max, |half| half.offset.min(halves.max));

@@ -75,7 +75,7 @@ impl TransportActor {
             env: env.clone(),
         };
         let name = Arc::clone(&actor.name);
-        drop(env.tasks.spawn(TaskKind::Members, &name, actor.run()));
+        drop(env.tasks.spawn(TaskKind::RaftPeers, &name, actor.run()));
     }
 
     async fn run(mut self) {
@@ -215,7 +215,7 @@ impl TransportActor {
             // An error means that the process is ending.
             let _stopped = events.send(event).await;
         };
-        drop(self.env.tasks.spawn(TaskKind::Members, &self.name, task));
+        drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.name, task));
     }
 
     /// Starts the task of a connection that the plan accepted. Without an `id` the connection is closed.
@@ -232,7 +232,7 @@ impl TransportActor {
                 () = connection.run(stream) => {}
             }
         };
-        drop(self.env.tasks.spawn(TaskKind::Members, &self.name, task));
+        drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.name, task));
     }
 
     fn publish_roster(&self) {

@@ -47,7 +47,7 @@ impl MemberListener {
                 arrived = acceptor.next() => arrived,
             };
             if let Ok(accepted) = result {
-                drop(self.tasks.spawn(TaskKind::Members, &self.owner, self.clone().handle_connection(accepted)));
+                drop(self.tasks.spawn(TaskKind::RaftPeers, &self.owner, self.clone().handle_connection(accepted)));
             }
         }
     }

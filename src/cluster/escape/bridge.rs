@@ -112,7 +112,7 @@ impl Bridge {
         }
     }
 
-    async fn handle_message(&self, EscapeRequest { message, queues, done }: EscapeRequest) {
+    async fn handle_message(&self, EscapeRequest { message, write_queues: queues, done }: EscapeRequest) {
         if done.is_closed() {
             return;
         }

@@ -81,8 +81,8 @@ impl EscapeMessage {
             Command { code: request::SEND_MESSAGE_V2, body: self.body.clone().into(), ..Command::default() };
         // The retry limit was already checked at send-back, using the consumer's limit. Pass a limit explicitly,
         // because the group's own may be lower and would turn a retry message into a dead letter.
-        let tries = self.reconsume_times.saturating_sub(i32::from(self.is_dead_letter));
-        let max_reconsume_times = topic_name::is_retry(&self.topic).then_some(tries);
+        let retry_limit = self.reconsume_times.saturating_sub(i32::from(self.is_dead_letter));
+        let max_reconsume_times = topic_name::is_retry(&self.topic).then_some(retry_limit);
         let header = SendRequest {
             producer_group: &self.producer_group,
             topic: &self.topic,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::plan::{CallKind, Outcome};
-use super::{DuplicateMaster, Membership, Registration};
+use super::{ActingMasterOptions, DuplicateMaster, Registration};
 use crate::broker::{Members, Upstream};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::route::{BrokerMemberGroupBody, TopicRouteData};
@@ -83,7 +83,7 @@ fn members(registration: &Registration) -> Command {
 }
 
 fn uses_legacy_requests(registration: &Registration) -> bool {
-    registration.group.is_some_and(|group| group.old_name_servers)
+    registration.acting_master.is_some_and(|group| group.old_name_servers)
 }
 
 fn register(registration: &Registration, body: &EncodedBody) -> Command {
@@ -95,7 +95,7 @@ fn register(registration: &Registration, body: &EncodedBody) -> Command {
         ha_server_address: &registration.ha_address,
         broker_id: registration.id,
         heartbeat_timeout_millis: not_active_timeout(registration),
-        enable_acting_master: Some(registration.group.is_some()),
+        enable_acting_master: Some(registration.acting_master.is_some()),
         compressed: false,
         body_crc32: body.crc32,
         zone_name: registration.zone.as_deref(),
@@ -118,8 +118,8 @@ fn broker_request(code: i32, registration: &Registration) -> Command {
 
 /// Returns the heartbeat timeout in milliseconds. Without heartbeats, the NameServer's default of 120 s applies.
 fn not_active_timeout(registration: &Registration) -> Option<i64> {
-    let millis = |group: Membership| i64::try_from(group.not_active_timeout.as_millis()).unwrap_or(i64::MAX);
-    registration.group.map(millis)
+    let millis = |group: ActingMasterOptions| i64::try_from(group.not_active_timeout.as_millis()).unwrap_or(i64::MAX);
+    registration.acting_master.map(millis)
 }
 
 /// Converts a NameServer's response into an outcome.
@@ -135,7 +135,7 @@ pub(super) fn parse_response(kind: CallKind, registration: &Registration, respon
             && registration.id == BrokerId::MASTER
             && master_from_response(response).is_some();
         if !is_duplicate {
-            return Outcome::Refused(error);
+            return Outcome::Failed(error);
         }
         let has_shorter_log =
             SecondMasterResponse::decode(&response.ext).is_ok_and(|header| header.has_less == Some(true));
@@ -180,7 +180,7 @@ fn parse_members(registration: &Registration, body: &[u8]) -> Outcome {
     };
     match known {
         Ok(known) => Outcome::Members(Members(known.into_iter().map(|(id, at)| (BrokerId(id), at)).collect())),
-        Err(error) => Outcome::Refused(format!("its list of members cannot be read: {error}")),
+        Err(error) => Outcome::Failed(format!("its list of members cannot be read: {error}")),
     }
 }
 
@@ -192,9 +192,9 @@ mod tests {
     use crate::protocol::body::register::RegisterBrokerBody;
 
     fn registration(old_name_servers: bool) -> Registration {
-        let group = Membership {
-            joining: false,
-            heartbeat_every: Duration::from_secs(1),
+        let group = ActingMasterOptions {
+            is_pre_online: false,
+            heartbeat_interval: Duration::from_secs(1),
             not_active_timeout: Duration::from_secs(10),
             member_period: Duration::from_secs(1),
             old_name_servers,
@@ -205,7 +205,7 @@ mod tests {
             address: "h:1".into(),
             ha_address: "h:2".into(),
             zone: None,
-            group: Some(group),
+            acting_master: Some(group),
             queries_members: false,
             period: Duration::from_secs(30),
             timeout: Duration::from_secs(24),
@@ -263,7 +263,7 @@ mod tests {
             let members = |ids: &[i64]| Members(ids.iter().map(|id| (BrokerId(*id), format!("h{id}:1"))).collect());
             let expected = match expected {
                 Ok(ids) => Outcome::Members(members(ids)),
-                Err(error) => Outcome::Refused(error.to_owned()),
+                Err(error) => Outcome::Failed(error.to_owned()),
             };
             assert_eq!(parse_response(CallKind::Members, &registration(old), &response), expected);
         };

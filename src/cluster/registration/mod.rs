@@ -39,7 +39,7 @@ pub struct Registration {
     /// The broker's zone, for zone-aware routing.
     pub zone: Option<String>,
     /// Heartbeat and member query settings. Present only with `enableSlaveActingMaster`.
-    pub group: Option<Membership>,
+    pub acting_master: Option<ActingMasterOptions>,
     /// Whether to query the group's members even without `acting_master`, immediately and then every `period`.
     pub queries_members: bool,
     /// `registerNameServerPeriod`, kept between 10 and 60 s.
@@ -56,11 +56,11 @@ pub struct Registration {
 /// Settings of a broker with `enableSlaveActingMaster`: its heartbeats to the NameServers, and its queries for the
 /// members of its group (the brokers that share its broker name).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Membership {
+pub struct ActingMasterOptions {
     /// Whether the broker is pre-online, in which case it only queries the group's members.
-    pub joining: bool,
+    pub is_pre_online: bool,
     /// `brokerHeartbeatInterval`: interval of heartbeats between registrations.
-    pub heartbeat_every: Duration,
+    pub heartbeat_interval: Duration,
     /// `brokerNotActiveTimeoutMillis`: the time without a heartbeat after which NameServers drop the broker.
     pub not_active_timeout: Duration,
     /// `syncBrokerMemberGroupPeriod`: interval of member queries.

@@ -42,7 +42,7 @@ enum Event {
     Update(Box<Registration>, oneshot::Sender<()>),
     Remove(BrokerIdentity, oneshot::Sender<()>),
     AbandonUnregister(BrokerIdentity),
-    AskMembers(BrokerIdentity),
+    QueryMembers(BrokerIdentity),
     SeekMaster(BrokerIdentity, bool),
     RemoveAll(oneshot::Sender<()>),
     SetNameServers(Vec<String>),
@@ -136,7 +136,7 @@ impl Registrar {
     }
 
     /// Waits until the status satisfies `condition` or the registrar has stopped.
-    pub async fn status_when(&self, condition: impl FnMut(&Vec<NameServerStatus>) -> bool) {
+    pub async fn wait_for_status(&self, condition: impl FnMut(&Vec<NameServerStatus>) -> bool) {
         let mut status = self.status.clone();
         // An error means that the registrar has stopped, so the status will never change again.
         let _stopped = status.wait_for(condition).await;
@@ -164,8 +164,8 @@ impl Registrar {
 
     /// Queries this broker's group members and refreshes its registration immediately. Never blocks: if the mailbox is
     /// full, the periodic query covers it.
-    pub fn ask_members(&self, identity: &BrokerIdentity) {
-        if self.events.try_send(Event::AskMembers(identity.clone())).is_err() {
+    pub fn query_members(&self, identity: &BrokerIdentity) {
+        if self.events.try_send(Event::QueryMembers(identity.clone())).is_err() {
             tracing::debug!(broker = %identity, "the registrar is busy or has stopped");
         }
     }
@@ -270,7 +270,7 @@ impl RegistrarActor {
                 self.removal_waiters.push((vec![identity], done));
             }
             Event::AbandonUnregister(identity) => self.plan.abandon_unregister(&identity),
-            Event::AskMembers(identity) => self.plan.ask_members(&identity, now),
+            Event::QueryMembers(identity) => self.plan.query_members(&identity, now),
             Event::SeekMaster(identity, seeks_master) => self.plan.seek_master(&identity, seeks_master, now),
             Event::RemoveAll(done) => {
                 let all = self.plan.brokers();

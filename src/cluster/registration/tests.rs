@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::plan::{Call, CallKind, Outcome, RegistrationPlan, Timestamps};
-use super::{Membership, Registration};
+use super::{ActingMasterOptions, Registration};
 use crate::broker::{Members, Upstream};
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
@@ -18,10 +18,10 @@ enum Event {
     /// Updates a broker without `forceRegister`, which queries its data version before registering.
     UpdateUnforced(&'static str),
     /// Updates a broker with a heartbeat every 2 s and a member query every 3 s. The flag marks it as pre-online.
-    UpdateGroup(&'static str, bool),
-    AskMembers(&'static str),
+    UpdateActingMaster(&'static str, bool),
+    QueryMembers(&'static str),
     Remove(&'static str),
-    Forget(&'static str),
+    AbandonUnregister(&'static str),
     NameServers(&'static [&'static str]),
     /// A registration, query or unregistration has ended.
     Completed(&'static str, &'static str, Outcome),
@@ -33,8 +33,8 @@ enum Event {
 }
 
 use Event::{
-    AskMembers, Completed, ConnectionLost, Forget, HeartbeatSent, MembersResponse, NameServers, Remove, Update,
-    UpdateGroup, UpdateUnforced, Wait,
+    AbandonUnregister, Completed, ConnectionLost, HeartbeatSent, MembersResponse, NameServers, QueryMembers, Remove,
+    Update, UpdateActingMaster, UpdateUnforced, Wait,
 };
 
 fn done(server: &'static str, broker: &'static str) -> Event {
@@ -56,7 +56,7 @@ fn registration(name: &str) -> Registration {
         address: format!("{name}:1"),
         ha_address: format!("{name}:2"),
         zone: None,
-        group: None,
+        acting_master: None,
         queries_members: false,
         period: Duration::from_secs(30),
         timeout: Duration::from_secs(24),
@@ -105,10 +105,12 @@ impl Scenario {
             Wait(wait) => self.seconds += wait,
             Update(name) => update(registration(name)),
             UpdateUnforced(name) => update(Registration { force: false, ..registration(name) }),
-            UpdateGroup(name, joining) => update(Registration { group: Some(group(joining)), ..registration(name) }),
-            AskMembers(name) => self.plan.ask_members(&identity(name), now),
+            UpdateActingMaster(name, is_pre_online) => {
+                update(Registration { acting_master: Some(acting_master_options(is_pre_online)), ..registration(name) })
+            }
+            QueryMembers(name) => self.plan.query_members(&identity(name), now),
             Remove(name) => self.plan.remove(&identity(name)),
-            Forget(name) => self.plan.abandon_unregister(&identity(name)),
+            AbandonUnregister(name) => self.plan.abandon_unregister(&identity(name)),
             NameServers(list) => {
                 self.plan.set_name_servers(&list.iter().map(ToString::to_string).collect::<Vec<_>>(), now);
             }
@@ -136,10 +138,10 @@ impl Scenario {
     }
 }
 
-fn group(joining: bool) -> Membership {
-    Membership {
-        joining,
-        heartbeat_every: Duration::from_secs(2),
+fn acting_master_options(is_pre_online: bool) -> ActingMasterOptions {
+    ActingMasterOptions {
+        is_pre_online,
+        heartbeat_interval: Duration::from_secs(2),
         not_active_timeout: Duration::from_secs(10),
         member_period: Duration::from_secs(3),
         old_name_servers: false,
@@ -192,7 +194,7 @@ fn failing_name_server_is_retried_with_backoff() {
             failed("n", "a"),
             Wait(1),
             Wait(1),
-            Completed("n", "a", Outcome::Refused("code 1".into())),
+            Completed("n", "a", Outcome::Failed("code 1".into())),
             Wait(4),
             done("n", "a"),
         ],
@@ -248,7 +250,7 @@ fn heartbeats_go_only_to_name_servers_that_know_the_broker() {
     check(
         [
             NameServers(&["n", "m"]),
-            UpdateGroup("a", false),
+            UpdateActingMaster("a", false),
             done("n", "a"),
             Wait(2),
             HeartbeatSent("n", "a"),
@@ -288,16 +290,16 @@ fn pre_online_broker_only_queries_members() {
     check(
         [
             NameServers(&["n"]),
-            UpdateGroup("a", true),
+            UpdateActingMaster("a", true),
             MembersResponse("n", "a", Some(&[])),
             Wait(3),
             // A topic change of a pre-online broker is not registered.
-            UpdateGroup("a", true),
-            UpdateGroup("a", false),
+            UpdateActingMaster("a", true),
+            UpdateActingMaster("a", false),
             done("n", "a"),
             Remove("a"),
             // After a restart the broker is first unregistered and then queries the members again.
-            UpdateGroup("a", true),
+            UpdateActingMaster("a", true),
             done("n", "a"),
         ],
         &[
@@ -318,9 +320,9 @@ fn pre_online_broker_only_queries_members() {
     check(
         [
             NameServers(&["n"]),
-            UpdateGroup("a", false),
+            UpdateActingMaster("a", false),
             Remove("a"),
-            UpdateGroup("a", true),
+            UpdateActingMaster("a", true),
             done("n", "a"),
             done("n", "a"),
         ],
@@ -334,13 +336,13 @@ fn group_change_triggers_an_immediate_member_query() {
     check(
         [
             NameServers(&["n"]),
-            UpdateGroup("a", true),
+            UpdateActingMaster("a", true),
             // The response to the query in flight may predate the change.
-            AskMembers("a"),
+            QueryMembers("a"),
             MembersResponse("n", "a", Some(&[1])),
             MembersResponse("n", "a", Some(&[0, 1])),
-            AskMembers("a"),
-            AskMembers("unknown"),
+            QueryMembers("a"),
+            QueryMembers("unknown"),
         ],
         &[&[], &["Members a at n"], &[], &["Members a at n"], &[], &["Members a at n"], &[]],
         &[],
@@ -351,7 +353,7 @@ fn group_change_triggers_an_immediate_member_query() {
 fn member_is_removed_when_every_reachable_name_server_has_dropped_it() {
     let check = |events: Vec<Event>, expected: Option<&[i64]>| {
         let mut scenario = Scenario::new();
-        for event in [NameServers(&["n", "m"]), UpdateGroup("a", true)].into_iter().chain(events) {
+        for event in [NameServers(&["n", "m"]), UpdateActingMaster("a", true)].into_iter().chain(events) {
             scenario.apply(event);
         }
         assert_eq!(scenario.plan.members().get(&identity("a")), expected.map(members).as_ref());
@@ -416,7 +418,7 @@ fn a_broker_that_leaves_is_unregistered_where_it_may_be_registered() {
         &["a at n"],
     );
     check(
-        [NameServers(&["n"]), Update("a"), Remove("a"), Forget("a"), done("n", "a"), Wait(100)],
+        [NameServers(&["n"]), Update("a"), Remove("a"), AbandonUnregister("a"), done("n", "a"), Wait(100)],
         &[&[], &["Register a at n"], &[], &[], &[], &[]],
         &[],
     );

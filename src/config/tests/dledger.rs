@@ -59,7 +59,7 @@ fn a_stock_java_dledger_file_is_loaded() {
     assert_eq!(broker.role, Role::Dledger);
     assert_eq!(broker.ports, Ports { main: 30911, fast: 30909, ha: 40911 });
     assert_eq!(broker.store.root, PathBuf::from("/tmp/rmqstore/node00"));
-    let java = Dledger {
+    let expected = Dledger {
         group: "RaftNode00".into(),
         me: 0,
         peers: vec![peer(0, "127.0.0.1:40911"), peer(1, "my-host:40912"), peer(2, "[::1]:40913")],
@@ -69,7 +69,7 @@ fn a_stock_java_dledger_file_is_loaded() {
         election_min: Duration::from_secs(1),
         election_max: Duration::from_secs(2),
     };
-    assert_eq!(broker.dledger, Some(java));
+    assert_eq!(broker.dledger, Some(expected));
 }
 
 #[test]

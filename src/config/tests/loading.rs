@@ -421,7 +421,7 @@ fn delay_levels_are_parsed_and_capped() {
 
 #[test]
 fn replication_keys_are_read() {
-    let java = Replication {
+    let java_defaults = Replication {
         master_ha_address: None,
         heartbeat: Duration::from_secs(5),
         housekeeping: Duration::from_secs(20),
@@ -434,7 +434,7 @@ fn replication_keys_are_read() {
         total: 1,
         auto_in_sync: false,
     };
-    assert_eq!(broker("").replication, java);
+    assert_eq!(broker("").replication, java_defaults);
     let slave = broker(
         "brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3\ninSyncReplicas = 2\nhaMasterAddress = \"m:10912\"\n\
          haFlowControlEnable = true\nenableAutoInSyncReplicas = true",
@@ -446,7 +446,7 @@ fn replication_keys_are_read() {
         in_sync: 2,
         total: 3,
         auto_in_sync: true,
-        ..java
+        ..java_defaults
     };
     assert_eq!(slave.replication, expected);
 }

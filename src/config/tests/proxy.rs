@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{Config, Errors, Warnings, diagnostic_lines, fake_host, load};
 
-fn json(text: &str) -> Result<(Config, Warnings), Errors> {
+fn load_json(text: &str) -> Result<(Config, Warnings), Errors> {
     let host_env =
         fake_host(&[("/mq/conf/broker.conf", "brokerName=a")], &[("NAMESRV_ADDR", "n:9876"), ("ROCKETMQ_HOME", "/mq")]);
     Config::load(Path::new("rmq-proxy.json"), text.as_bytes(), &host_env)
@@ -12,14 +12,14 @@ fn json(text: &str) -> Result<(Config, Warnings), Errors> {
 
 #[test]
 fn the_stock_file_runs_a_standalone_proxy() {
-    let (config, warnings) = json("{\n  \"rocketMQClusterName\": \"DefaultCluster\"\n}\n").unwrap();
+    let (config, warnings) = load_json("{\n  \"rocketMQClusterName\": \"DefaultCluster\"\n}\n").unwrap();
     assert!(warnings.0.is_empty() && config.brokers.is_empty() && !config.container.ports.are_open());
     assert_eq!((config.proxy.unwrap().grpc_port, config.container.namesrv_addrs), (8081, vec!["n:9876".to_owned()]));
 }
 
 #[test]
 fn local_mode_runs_the_broker_too() {
-    let (config, _) = json(r#"{"proxyMode": "local", "nameSrvAddr": "m:1", "grpcThreadPoolNums": 4}"#).unwrap();
+    let (config, _) = load_json(r#"{"proxyMode": "local", "nameSrvAddr": "m:1", "grpcThreadPoolNums": 4}"#).unwrap();
     assert_eq!((&*config.brokers[0].identity.name, config.container.namesrv_addrs), ("a", vec!["m:1".to_owned()]));
 }
 
@@ -34,9 +34,9 @@ fn the_table_wins_over_the_file_that_it_includes() {
 fn invalid_settings_are_rejected_with_their_line() {
     let toml = |text| load(text, &fake_host(&[], &[]));
     for (result, location, reason) in [
-        (json("{\n\"authenticationEnabled\": true}"), "rmq-proxy.json:2", "open to everybody"),
-        (json("{\"authorization_enabled\": \"true\"}"), "rmq-proxy.json:1", "open to everybody"),
-        (json("{\n\n\"grpcServerPort\" 1}"), "rmq-proxy.json:3", "expected `:`"),
+        (load_json("{\n\"authenticationEnabled\": true}"), "rmq-proxy.json:2", "open to everybody"),
+        (load_json("{\"authorization_enabled\": \"true\"}"), "rmq-proxy.json:1", "open to everybody"),
+        (load_json("{\n\n\"grpcServerPort\" 1}"), "rmq-proxy.json:3", "expected `:`"),
         (toml("[proxy]"), "container.toml:1", "no NameServer"),
         (toml("[namesrv]\n[proxy]\ngrpcServerPort = 9876"), "container.toml:3", "listenPort of [namesrv]"),
     ] {

@@ -38,11 +38,11 @@ pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc
 /// Persists `peers` as the effective peer list.
 pub(super) async fn save(env: &Env, root: &Path, peers: &[Peer]) {
     let (disk, root, text) = (Arc::clone(&env.disk), root.to_owned(), format_peers(peers));
-    let written = env.pool.share(1, 1).run(move || write(&*disk, &root, &text)).await;
+    let written = env.pool.share(1, 1).run(move || write_peers_file(&*disk, &root, &text)).await;
     drop(written);
 }
 
-fn write(disk: &dyn Disk, root: &Path, text: &str) {
+fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
     let path = root.join(PEERS_FILE);
     if disk.read(&path).is_ok_and(|before| before == text.as_bytes()) {
         return;
@@ -75,7 +75,7 @@ fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
         }
     };
     let peers = effective.dledger.as_ref().map_or_else(String::new, |dledger| format_peers(&dledger.peers));
-    write(disk, root, &peers);
+    write_peers_file(disk, root, &peers);
     effective
 }
 
@@ -85,32 +85,38 @@ fn format_peers(peers: &[Peer]) -> String {
 
 /// Returns properties text that extends `dLegerPeers` and `raft.learners` with the group's members that are missing
 /// from the configuration but have a saved address. Returns `None` if there are no such members.
-fn missing_peer_properties(file: &Dledger, group: &Membership, saved_peers: &[Peer]) -> Option<String> {
-    let is_missing = |peer: &&Peer| group.contains(MemberId(peer.member)) && file.peer(peer.member).is_none();
+fn missing_peer_properties(configured: &Dledger, group: &Membership, saved_peers: &[Peer]) -> Option<String> {
+    let is_missing = |peer: &&Peer| group.contains(MemberId(peer.member)) && configured.peer(peer.member).is_none();
     let missing: Vec<Peer> = saved_peers.iter().filter(is_missing).cloned().collect();
     if missing.is_empty() {
         return None;
     }
     let missing_learners =
         missing.iter().map(|peer| peer.member).filter(|member| group.learners.contains(&MemberId(*member)));
-    let learners: Vec<String> =
-        file.learners.iter().copied().chain(missing_learners).map(|member| MemberId(member).to_string()).collect();
-    let peers = [&file.peers[..], &missing].concat();
+    let learners: Vec<String> = configured
+        .learners
+        .iter()
+        .copied()
+        .chain(missing_learners)
+        .map(|member| MemberId(member).to_string())
+        .collect();
+    let peers = [&configured.peers[..], &missing].concat();
     Some(format!("dLegerPeers={}\nraft.learners={}\n", format_peers(&peers), learners.join(";")))
 }
 
 /// Returns a warning if the configured voters differ from the group's voters as last known to this member.
-fn describe_mismatch(file: &Dledger, group: &Membership) -> Option<String> {
-    let wanted: BTreeSet<MemberId> = file.voters().map(MemberId).collect();
-    if group.voters.is_empty() || wanted == group.voters {
+fn describe_mismatch(configured: &Dledger, group: &Membership) -> Option<String> {
+    let configured_voters: BTreeSet<MemberId> = configured.voters().map(MemberId).collect();
+    if group.voters.is_empty() || configured_voters == group.voters {
         return None;
     }
     let list = |members: &BTreeSet<MemberId>| members.iter().map(ToString::to_string).collect::<Vec<_>>().join(";");
     let difference = |one: &BTreeSet<MemberId>, other: &BTreeSet<MemberId>| -> BTreeSet<MemberId> { one - other };
-    let (added, removed) = (difference(&wanted, &group.voters), difference(&group.voters, &wanted));
+    let (added, removed) =
+        (difference(&configured_voters, &group.voters), difference(&group.voters, &configured_voters));
     let mut text = format!(
         "dLegerPeers of the file has the voters {}, but the group has {}, which takes precedence.",
-        list(&wanted),
+        list(&configured_voters),
         list(&group.voters)
     );
     if !added.is_empty() {

@@ -69,8 +69,8 @@ fn add_broker(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
 }
 
 fn add_replication(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
-    if let Some(following) = broker.is_connected_to_master {
-        out.add(&series::FOLLOWING, Some(owner), &[], to_sample(u64::from(following)));
+    if let Some(is_connected) = broker.is_connected_to_master {
+        out.add(&series::FOLLOWING, Some(owner), &[], to_sample(u64::from(is_connected)));
         out.add(&series::ACTING, Some(owner), &[], to_sample(u64::from(broker.is_acting_master)));
     } else {
         out.add(&series::REPLICAS_EXPECTED, Some(owner), &[], to_sample(broker.replicas_expected as u64));
@@ -199,11 +199,12 @@ fn add_clients(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
     }
     // All unknown client versions map to the same label value, so sum the connections by label to avoid duplicate
     // series.
-    let mut producing: BTreeMap<_, usize> = BTreeMap::new();
+    let mut producer_connections: BTreeMap<_, usize> = BTreeMap::new();
     for producers in &broker.producers {
-        *producing.entry(client_labels(producers.language, producers.version)).or_default() += producers.connections;
+        *producer_connections.entry(client_labels(producers.language, producers.version)).or_default() +=
+            producers.connections;
     }
-    for ((language, version), connections) in producing {
+    for ((language, version), connections) in producer_connections {
         out.add(
             &series::PRODUCER_CONNECTIONS,
             Some(owner),
@@ -211,7 +212,7 @@ fn add_clients(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
             to_sample(connections as u64),
         );
     }
-    let mut consuming: BTreeMap<_, usize> = BTreeMap::new();
+    let mut consumer_connections: BTreeMap<_, usize> = BTreeMap::new();
     for consumers in &broker.consumers {
         let client_labels = client_labels(consumers.language, consumers.version);
         let mode = match consumers.consume_type {
@@ -219,11 +220,12 @@ fn add_clients(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
             ConsumeType::ConsumePassively => "push",
             ConsumeType::ConsumePop => "pop",
         };
-        let is_shown = consuming.len() < PAIR_SERIES_MAX;
-        let (group, is_system) = if is_shown { (&*consumers.group, consumers.is_system) } else { (OTHERS, false) };
-        *consuming.entry((group, client_labels, mode, is_system)).or_default() += consumers.connections;
+        let has_own_series = consumer_connections.len() < PAIR_SERIES_MAX;
+        let (group, is_system) =
+            if has_own_series { (&*consumers.group, consumers.is_system) } else { (OTHERS, false) };
+        *consumer_connections.entry((group, client_labels, mode, is_system)).or_default() += consumers.connections;
     }
-    for ((group, (language, version), mode, is_system), connections) in consuming {
+    for ((group, (language, version), mode, is_system), connections) in consumer_connections {
         let labels = [group, &language, &version, mode, bool_label(is_system), PROTOCOL];
         out.add(&series::CONSUMER_CONNECTIONS, Some(owner), &labels, to_sample(connections as u64));
     }

@@ -21,12 +21,12 @@ pub(crate) struct ContainerRoutes {
     supervisor: Supervisor,
     registrar: Registrar,
     env: Env,
-    scrape: Scraper,
+    scraper: Scraper,
 }
 
 impl ContainerRoutes {
     pub(crate) fn new(supervisor: Supervisor, registrar: Registrar, env: &Env, scrape: Scraper) -> ContainerRoutes {
-        ContainerRoutes { supervisor, registrar, env: env.clone(), scrape }
+        ContainerRoutes { supervisor, registrar, env: env.clone(), scraper: scrape }
     }
 
     /// Handles `/readyz`, with one line for each broker, the Controller and each NameServer. An unreachable NameServer
@@ -50,7 +50,7 @@ impl ContainerRoutes {
             let separator = if detail.is_empty() { "" } else { ": " };
             write_line(&mut body, &format!("{} {}{separator}{detail}", broker.display_name(), broker.state.name()));
         }
-        if let Some(controller) = &self.scrape.controller {
+        if let Some(controller) = &self.scraper.controller {
             let (is_ready, line) = controller.readiness();
             all_ready &= is_ready || broker_filter.is_some();
             write_line(&mut body, &line);
@@ -78,7 +78,7 @@ impl ContainerRoutes {
             })
             .collect();
         let mut document = json!({ "brokers": brokers });
-        if let Some(controller) = &self.scrape.controller {
+        if let Some(controller) = &self.scraper.controller {
             document["controller"] = controller.json();
         }
         HttpResponse { status: 200, content_type: HttpResponse::JSON, body: format!("{document:#}\n").into() }
@@ -100,7 +100,7 @@ impl http::Routes for ContainerRoutes {
                 Handler::Brokers => self.brokers(),
                 Handler::Metrics => {
                     let (format, content_type) = negotiate_format(request.accept);
-                    let body = Content::Chunks(Box::new(self.scrape.render(format).await));
+                    let body = Content::Chunks(Box::new(self.scraper.render(format).await));
                     HttpResponse { status: 200, content_type, body }
                 }
             };

@@ -88,23 +88,23 @@ impl Scraper {
     pub(crate) async fn render(&self, format: Format) -> ScrapeResponse {
         let now = self.env.clock.monotonic();
         let mut sources: Vec<Source> = Vec::new();
-        let mut left_out = 0;
+        let mut aggregated_keys = 0;
         for (broker, snapshot) in self.collect_snapshots().await {
             let owner = owner(&broker);
             if let Some(snapshot) = &snapshot {
-                left_out += snapshot.aggregated_series;
+                aggregated_keys += snapshot.aggregated_series;
                 sources.extend(broker_metrics::sources(&owner, snapshot));
             }
-            let serves = broker.state.is_ready() && !broker.state.hangs(now);
-            let is_up = serves && snapshot.as_ref().is_none_or(|snapshot| snapshot.is_up);
+            let is_serving = broker.state.is_ready() && !broker.state.hangs(now);
+            let is_up = is_serving && snapshot.as_ref().is_none_or(|snapshot| snapshot.is_up);
             // Until a serving broker has provided a snapshot, it is unknown whether it accepts messages, so the
             // writable gauge is omitted.
-            let takes_messages =
-                if serves { snapshot.as_ref().map(|snapshot| snapshot.accepts_messages) } else { Some(false) };
+            let accepts_messages =
+                if is_serving { snapshot.as_ref().map(|snapshot| snapshot.accepts_messages) } else { Some(false) };
             sources.push(Box::new(move |out| {
                 add_state(out, &owner, &broker, is_up);
-                if let Some(takes_messages) = takes_messages {
-                    out.add(&series::BROKER_WRITABLE, Some(&owner), &[], bool_sample(takes_messages));
+                if let Some(accepts_messages) = accepts_messages {
+                    out.add(&series::BROKER_WRITABLE, Some(&owner), &[], bool_sample(accepts_messages));
                 }
                 if let State::Serving(serving) = &broker.state {
                     add_serving(out, &owner, serving);
@@ -117,7 +117,7 @@ impl Scraper {
         sources.push(self.name_server_metrics());
         self.record_shared_resources();
         self.record_dledger_transport();
-        self.metrics.gauge(&series::SERIES_LEFT_OUT, &[]).set(to_sample(left_out as u64));
+        self.metrics.gauge(&series::SERIES_LEFT_OUT, &[]).set(to_sample(aggregated_keys as u64));
         sources.extend(self.record_process());
         if let Some(proxy) = &self.proxy {
             proxy.record(!self.config.brokers.is_empty());
@@ -246,7 +246,7 @@ fn add_state(out: &mut Exposition, owner: &OwnerLabels, broker: &BrokerStatus, i
     }
     out.add(&series::BROKER_RESTARTS, Some(owner), &[], to_sample(broker.restarts));
     if let Some(replica) = broker.replica() {
-        add_replica(out, owner, &replica);
+        add_controller_mode_status(out, owner, &replica);
     }
     if let (Some(raft_status), Some(member)) = (&broker.standing, broker.member) {
         add_raft_status(out, owner, &member.to_string(), raft_status);
@@ -254,7 +254,7 @@ fn add_state(out: &mut Exposition, owner: &OwnerLabels, broker: &BrokerStatus, i
 }
 
 /// Adds the role, epoch and SyncStateSet metrics of a broker in Controller mode.
-fn add_replica(out: &mut Exposition, owner: &OwnerLabels, replica: &ReplicaStatus) {
+fn add_controller_mode_status(out: &mut Exposition, owner: &OwnerLabels, replica: &ReplicaStatus) {
     let Some(id) = replica.id.map(|id| id.to_string()) else { return };
     out.add(&series::MASTER_EPOCH, Some(owner), &[&id], replica.epoch.0.into());
     out.add(&series::SYNC_STATE_SET_SIZE, Some(owner), &[&id], to_sample(replica.sync_state_set.len() as u64));
@@ -325,8 +325,8 @@ fn add_admission(out: &mut Exposition, owner: &OwnerLabels, admission: &Admissio
     if out.wants(&[&series::SENDS_REFUSED]) {
         for (reason, refused) in admission.latencies().refused_sends() {
             // Sends rejected because the lane was full have no latency sample, so add them from the lane's counter.
-            let before = if reason == "busy" { admission.refused(Lane::Send) as u64 } else { 0 };
-            out.add(&series::SENDS_REFUSED, Some(owner), &[reason], to_sample(refused + before));
+            let rejected_by_lane = if reason == "busy" { admission.refused(Lane::Send) as u64 } else { 0 };
+            out.add(&series::SENDS_REFUSED, Some(owner), &[reason], to_sample(refused + rejected_by_lane));
         }
     }
     if out.wants(&[&series::RPC_LATENCY]) {

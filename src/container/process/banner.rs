@@ -15,7 +15,7 @@ pub(crate) fn text(
     brokers: &[BrokerStatus],
     http: Option<SocketAddr>,
     now: Duration,
-    took: Duration,
+    startup_duration: Duration,
 ) -> String {
     let mut out = String::new();
     let mut line = |text: String| {
@@ -61,7 +61,7 @@ pub(crate) fn text(
         }
     }
     let serving = brokers.iter().filter(|broker| broker.state.is_ready()).count();
-    line(format!("{serving} of {} brokers serve after {} ms", brokers.len(), took.as_millis()));
+    line(format!("{serving} of {} brokers serve after {} ms", brokers.len(), startup_duration.as_millis()));
     out
 }
 

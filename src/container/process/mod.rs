@@ -108,10 +108,10 @@ async fn serve(config: Config, outside: HostEnv, env: &Env) -> Outcome {
         None => {
             let now = env.clock.monotonic();
             let mut brokers = container.supervisor().brokers();
-            let have_failed =
+            let all_have_failed =
                 !brokers.is_empty() && brokers.iter().all(|broker| matches!(broker.state, State::Failed { .. }));
             // The process is about to exit, so the banner must not announce a restart.
-            for broker in brokers.iter_mut().filter(|_| have_failed) {
+            for broker in brokers.iter_mut().filter(|_| all_have_failed) {
                 broker.state.cancel_restart();
             }
             print(&banner::text(
@@ -121,7 +121,7 @@ async fn serve(config: Config, outside: HostEnv, env: &Env) -> Outcome {
                 now,
                 now.saturating_sub(started_at),
             ));
-            if have_failed {
+            if all_have_failed {
                 container.stop().await;
                 return not_started(&StartError::NoBroker(brokers.len()));
             }

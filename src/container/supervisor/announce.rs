@@ -10,30 +10,30 @@ use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::body::topic::TopicConfigAndMapping;
 use crate::protocol::ids::BrokerIdentity;
 
-use crate::cluster::registration::{Membership, Registrar, Registration};
+use crate::cluster::registration::{ActingMasterOptions, Registrar, Registration};
 
 /// Builds the registration that is sent to the NameServers for a broker.
 pub(crate) fn registration(config: &config::Broker, started: &StartedBroker, online: bool) -> Registration {
-    let announcement: RegistrationInfo = started.registrations.borrow().clone();
-    let membership = Membership {
-        joining: !online,
-        heartbeat_every: config.registration.heartbeat_interval,
+    let info: RegistrationInfo = started.registrations.borrow().clone();
+    let membership = ActingMasterOptions {
+        is_pre_online: !online,
+        heartbeat_interval: config.registration.heartbeat_interval,
         not_active_timeout: config.group.not_active_timeout,
         member_period: config.group.member_period,
         old_name_servers: config.group.old_name_servers,
     };
     let topics = TopicConfigAndMapping {
-        data_version: announcement.topics.data_version,
-        topic_config_table: announcement.topics.topic_config_table.clone(),
+        data_version: info.topics.data_version,
+        topic_config_table: info.topics.topic_config_table.clone(),
         ..TopicConfigAndMapping::default()
     };
     Registration {
         identity: config.identity.clone(),
-        id: announcement.identity.id,
+        id: info.identity.id,
         address: config.client_endpoint(),
         ha_address: config.ha_endpoint(),
         zone: None,
-        group: config.group.acting_master.then_some(membership),
+        acting_master: config.group.acting_master.then_some(membership),
         queries_members: started.checks_for_replicas,
         period: config.registration.period,
         timeout: config.registration.timeout,

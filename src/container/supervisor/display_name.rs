@@ -31,15 +31,21 @@ pub(crate) fn member(broker: &config::Broker) -> Option<MemberId> {
 ///
 /// # Errors
 /// Returns an error if no broker in this container matches.
-pub(crate) fn find_for_removal(wanted: &BrokerIdentity, here: Vec<BrokerStatus>) -> Result<BrokerStatus, Error> {
+pub(crate) fn find_for_removal(
+    requested: &BrokerIdentity,
+    local_brokers: Vec<BrokerStatus>,
+) -> Result<BrokerStatus, Error> {
     let is_group_member = |broker: &BrokerStatus| {
-        broker.identity.cluster == wanted.cluster && broker.identity.name == wanted.name && broker.member.is_some()
+        broker.identity.cluster == requested.cluster
+            && broker.identity.name == requested.name
+            && broker.member.is_some()
     };
-    let mut members: Vec<BrokerStatus> = here.iter().filter(|broker| is_group_member(broker)).cloned().collect();
-    if let Some(found) = here.into_iter().find(|broker| broker.identity == *wanted) {
+    let mut members: Vec<BrokerStatus> =
+        local_brokers.iter().filter(|broker| is_group_member(broker)).cloned().collect();
+    if let Some(found) = local_brokers.into_iter().find(|broker| broker.identity == *requested) {
         return Ok(found);
     }
-    if members.len() == 1 && members[0].id_for_clients() == wanted.id {
+    if members.len() == 1 && members[0].id_for_clients() == requested.id {
         return Ok(members.remove(0));
     }
     let names: Vec<String> = members
@@ -48,6 +54,6 @@ pub(crate) fn find_for_removal(wanted: &BrokerIdentity, here: Vec<BrokerStatus>)
         .collect();
     match names.is_empty() {
         true => Err(Error::NotExist),
-        false => Err(Error::NotThatOne { wanted: wanted.clone(), here: names.join(", ") }),
+        false => Err(Error::NotThatOne { wanted: requested.clone(), here: names.join(", ") }),
     }
 }

@@ -307,8 +307,8 @@ impl LifecycleTask {
         if let Some(dledger_member) = &mut dledger_member {
             dledger_member.register(&self.owner, &started).await;
         }
-        let joining = pre_online_reason(&started);
-        if let Err(reason) = self.open_to_clients(&started, &gate, joining.is_none()).await {
+        let pre_online_condition = pre_online_reason(&started);
+        if let Err(reason) = self.open_to_clients(&started, &gate, pre_online_condition.is_none()).await {
             let unregistered = self.shared.registrar.remove(&self.config.identity);
             tokio::join!(ports.close(), started.handle.stop(), unregistered);
             stop_replication(&started, dledger_member.as_ref()).await;
@@ -321,7 +321,7 @@ impl LifecycleTask {
             took: self.now().saturating_sub(started_at),
             recovered: progress.records(),
             messages: started.messages,
-            joining,
+            joining: pre_online_condition,
             apart: peer_check_reason(&self.config.identity, &started, &self.shared.registrar),
         };
         let Serving { messages, recovered, .. } = serving;
@@ -334,8 +334,8 @@ impl LifecycleTask {
         // Decide whether slaves in this process may find this broker while it is pre-online. Without
         // `enableSlaveActingMaster` they must, because they initiate the connection for which a pre-online master is
         // waiting.
-        let is_offered = !joins || !self.config.group.acting_master;
-        self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_offered);
+        let is_visible_to_local_slaves = !joins || !self.config.group.acting_master;
+        self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
         Ok(RunningBroker { started, ports, members, dledger_member })
     }
 
@@ -434,9 +434,9 @@ impl LifecycleTask {
                 Ok(()) = found.changed() => self.update_upstream(),
             }
         };
-        self.keep_settings(&started);
-        let left = stop_replication(&started, dledger_member.as_ref());
-        match self.shut_down(failed, &started, ports, left).await {
+        self.keep_updated_config(&started);
+        let replication_stopped = stop_replication(&started, dledger_member.as_ref());
+        match self.shut_down(failed, &started, ports, replication_stopped).await {
             StopReason::Requested => self.log_stopped(failure_reason(started.join_handle.await)),
             failed => failed,
         }
@@ -445,11 +445,11 @@ impl LifecycleTask {
     /// Returns the reason why the broker must not serve if a NameServer has reported another master with its name.
     /// `previous_refusals` is the number of consecutive earlier starts that failed for this reason. Brokers with an
     /// elected role are exempt, because the election decides which one is master.
-    fn duplicate_master_error(&mut self, before: u32) -> Option<String> {
+    fn duplicate_master_error(&mut self, previous_refusals: u32) -> Option<String> {
         let duplicates = self.shared.registrar.duplicate_masters();
         let duplicate = duplicates.borrow().get(&self.config.identity).cloned();
         let DuplicateMaster { reason, has_shorter_log } = duplicate.filter(|_| !self.config.is_elected())?;
-        self.duplicate_refusals = if has_shorter_log { DUPLICATE_MASTER_STARTS_MAX } else { before + 1 };
+        self.duplicate_refusals = if has_shorter_log { DUPLICATE_MASTER_STARTS_MAX } else { previous_refusals + 1 };
         Some(reason)
     }
 
@@ -467,7 +467,7 @@ impl LifecycleTask {
     }
 
     /// Keeps the configuration changes made at runtime, so that they survive a restart of the broker.
-    fn keep_settings(&mut self, started: &StartedBroker) {
+    fn keep_updated_config(&mut self, started: &StartedBroker) {
         self.config = Arc::clone(&started.registrations.borrow().config);
     }
 
@@ -507,14 +507,14 @@ impl LifecycleTask {
     /// Registers the broker if its pre-online phase is over, and otherwise publishes what it is waiting for. Returns
     /// whether it is online.
     async fn try_go_online(&self, started: &StartedBroker) -> bool {
-        let joining = pre_online_reason(started);
-        let online = joining.is_none();
+        let pre_online_condition = pre_online_reason(started);
+        let online = pre_online_condition.is_none();
         if online {
             tracing::info!(broker = %self.owner, "joined its group");
             self.shared.registrar.update(registration(&self.config, started, online)).await;
             self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, online);
         }
-        self.publish_pre_online_reason(joining);
+        self.publish_pre_online_reason(pre_online_condition);
         online
     }
 
@@ -534,10 +534,10 @@ impl LifecycleTask {
     }
 
     /// Publishes what the broker is waiting for before it goes online, or `None` if it is online.
-    fn publish_pre_online_reason(&self, joining: Option<Arc<str>>) {
+    fn publish_pre_online_reason(&self, pre_online_condition: Option<Arc<str>>) {
         self.state.send_if_modified(|state| match state {
-            State::Serving(serving) if serving.joining != joining => {
-                serving.joining = joining;
+            State::Serving(serving) if serving.joining != pre_online_condition => {
+                serving.joining = pre_online_condition;
                 true
             }
             _ => false,

@@ -97,12 +97,12 @@ impl Supervisor {
             lifecycle.wait_first_start().await;
         }
         // Most brokers go online quickly. Waiting briefly lets the startup banner show them as serving.
-        let joined = async {
+        let all_online = async {
             for lifecycle in &lifecycles {
                 lifecycle.wait_online().await;
             }
         };
-        let _late = tokio::time::timeout(PRE_ONLINE_TIMEOUT, joined).await;
+        let _late = tokio::time::timeout(PRE_ONLINE_TIMEOUT, all_online).await;
     }
 
     /// Adds a broker and returns when it is serving. If it fails to start, all its resources are released.
@@ -144,8 +144,8 @@ impl Supervisor {
     }
 
     /// Removes the broker that an operator's request refers to (see `find_for_removal`) and returns its last status.
-    pub(super) async fn remove_matching(&self, wanted: &BrokerIdentity) -> Result<BrokerStatus, Error> {
-        let removed = display_name::find_for_removal(wanted, self.brokers())?;
+    pub(super) async fn remove_matching(&self, requested: &BrokerIdentity) -> Result<BrokerStatus, Error> {
+        let removed = display_name::find_for_removal(requested, self.brokers())?;
         self.remove_one(&removed.identity).await?;
         Ok(removed)
     }

@@ -60,7 +60,7 @@ impl StartupGate {
 impl Service for StartupGate {
     fn request(&self, request: Request) {
         if request.command.code == request::NOTIFY_MIN_BROKER_ID_CHANGE {
-            self.registrar.ask_members(&self.identity);
+            self.registrar.query_members(&self.identity);
             return request.reply.respond(Command { code: response::SUCCESS, ..Command::default() });
         }
         match self.broker.get() {

@@ -66,20 +66,20 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
 pub(super) fn check_empty_store(
     disk: &dyn Disk,
     broker: &config::Broker,
-    others: &[PathBuf],
+    other_roots: &[PathBuf],
 ) -> Result<(), StoreDirError> {
     let store = &broker.store;
     if holds_messages(disk, &store.commit_log, &store.consume_queue()) {
         return Ok(());
     }
-    let mut parents: Vec<PathBuf> = others.iter().chain([&store.root]).map(|root| parent_dir(root)).collect();
+    let mut parents: Vec<PathBuf> = other_roots.iter().chain([&store.root]).map(|root| parent_dir(root)).collect();
     parents.sort();
     parents.dedup();
     let candidates = parents.iter().flat_map(|dir| subdirs(disk, dir));
-    let is_used = |dir: &Path| others.iter().chain([&store.root]).any(|other| is_same_dir(disk, dir, other));
+    let is_used = |dir: &Path| other_roots.iter().chain([&store.root]).any(|other| is_same_dir(disk, dir, other));
     let mut overlooked = candidates.filter(|dir| {
-        let holds = holds_messages(disk, &dir.join("commitlog"), &dir.join("consumequeue"));
-        holds && belongs_to(disk, dir, broker) && !is_used(dir) && is_unlocked(disk, dir)
+        let has_messages = holds_messages(disk, &dir.join("commitlog"), &dir.join("consumequeue"));
+        has_messages && belongs_to(disk, dir, broker) && !is_used(dir) && is_unlocked(disk, dir)
     });
     let Some(full) = overlooked.next() else { return Ok(()) };
     let (root, broker_name) = (store.root.clone(), broker.identity.name.clone());

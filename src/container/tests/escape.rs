@@ -67,8 +67,8 @@ impl Fixture {
             env,
         });
         let brokers: Vec<_> = config.brokers.into_iter().map(Arc::new).collect();
-        let begin = |broker| LifecycleHandle::spawn(&shared, broker, FirstFailurePolicy::GiveUp, Vec::new());
-        let lifecycles: Vec<LifecycleHandle> = brokers.iter().skip(1).map(begin).collect();
+        let spawn_lifecycle = |broker| LifecycleHandle::spawn(&shared, broker, FirstFailurePolicy::GiveUp, Vec::new());
+        let lifecycles: Vec<LifecycleHandle> = brokers.iter().skip(1).map(spawn_lifecycle).collect();
         for lifecycle in &lifecycles {
             assert!(lifecycle.wait_first_start().await.is_ready());
         }
@@ -80,7 +80,7 @@ impl Fixture {
         let escapes = escape::start(|| self.shared.escape_context(), &self.brokers[0], &tasks, &"a".into());
         let (done, outcome) = oneshot::channel();
         escapes
-            .send(EscapeRequest { message, queues: 8, done })
+            .send(EscapeRequest { message, write_queues: 8, done })
             .await
             .unwrap_or_else(|_| panic!("the mailbox is open"));
         let outcome = outcome.await.unwrap();
@@ -138,22 +138,27 @@ async fn escape_without_an_accepting_master_fails_with_advice() {
     };
     check("", &[], "no other master of DefaultCluster serves in this container: add one, or set enableRemoteEscape")
         .await;
-    let closed = ("b", "autoCreateTopicEnable = false");
-    check("", &[closed], "no other master of DefaultCluster took a message of T; the last tried: b at 127.0.0.1:")
-        .await;
+    let without_auto_create = ("b", "autoCreateTopicEnable = false");
+    check(
+        "",
+        &[without_auto_create],
+        "no other master of DefaultCluster took a message of T; the last tried: b at 127.0.0.1:",
+    )
+    .await;
     let remote = "enableRemoteEscape = true";
-    let nowhere = "no other master of DefaultCluster took a message of T; the last tried: there is no NameServer";
-    check(remote, &[], nowhere).await;
+    let no_name_server_error =
+        "no other master of DefaultCluster took a message of T; the last tried: there is no NameServer";
+    check(remote, &[], no_name_server_error).await;
 }
 
 #[tokio::test]
 async fn remote_master_stores_the_message_when_remote_escape_is_enabled() {
     let dir = tempfile::tempdir().unwrap();
-    let (own, namesrv, elsewhere) = (free_port(), free_port(), free_port());
+    let (own, namesrv, remote_master_port) = (free_port(), free_port(), free_port());
     let config = load(&format!(
         "[container]\nlistenPort = {own}\n[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{}\"\n{}{}",
         dir.path().join("kvConfig.json").display(),
-        broker_toml(dir.path(), "b", elsewhere, "autoCreateTopicEnable = true"),
+        broker_toml(dir.path(), "b", remote_master_port, "autoCreateTopicEnable = true"),
         broker_toml(dir.path(), "x", free_port(), "brokerClusterName = \"other\"\nautoCreateTopicEnable = true"),
     ));
     let env = crate::container::environment(&config.container).unwrap();
@@ -169,7 +174,7 @@ async fn remote_master_stores_the_message_when_remote_escape_is_enabled() {
             outcome.map_err(|reason| reason.split(':').next().map(str::to_owned)),
             stored.map_err(|reason| Some(reason.to_owned()))
         );
-        assert_eq!(fixture.max_offset(elsewhere, "T", 2).await, end);
+        assert_eq!(fixture.max_offset(remote_master_port, "T", 2).await, end);
         fixture.stop().await;
     };
     check("", Err("no other master of DefaultCluster serves in this container"), 0).await;

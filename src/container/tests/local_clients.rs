@@ -49,14 +49,14 @@ fn heartbeat(client: &str) -> Command {
     command(request::HEART_BEAT, &[], json::to_java(&heartbeat))
 }
 
-fn send(body: &str) -> Command {
+fn send_request(body: &str) -> Command {
     let fields = [("a", "p"), ("b", "T"), ("c", "TBW102"), ("d", "4"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0")];
     command(request::SEND_MESSAGE_V2, &fields, body.into())
 }
 
 /// Builds a long-polling pull, which the broker suspends if there is no message. sysFlag 6 means that the pull may be
 /// suspended (2) and carries its subscription (4).
-fn pull(offset: &str) -> Command {
+fn pull_request(offset: &str) -> Command {
     let position = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("queueOffset", offset)];
     let options = [("maxMsgNums", "32"), ("sysFlag", "6"), ("commitOffset", "0"), ("suspendTimeoutMillis", "3600000")];
     let subscription = [("subscription", "*"), ("subVersion", "0")];
@@ -81,8 +81,8 @@ async fn held_pulls(fixture: &Fixture) -> usize {
 /// address `from`. Returns the client, its connection and the notifications that it receives.
 async fn connect(fixture: &Fixture, is_local: bool, from: SocketAddr) -> (Client, Connection, Arc<Notifications>) {
     let (env, notifications) = (&fixture.shared.env, Arc::new(Notifications::default()));
-    let own = || Transport::new(Limits::default());
-    let transport = if is_local { Arc::clone(fixture.shared.dispatch.transport()) } else { own() };
+    let separate_transport = || Transport::new(Limits::default());
+    let transport = if is_local { Arc::clone(fixture.shared.dispatch.transport()) } else { separate_transport() };
     let service = Arc::clone(&notifications) as Arc<dyn Service>;
     let client = Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, Some(service.clone()));
     let address = SocketAddr::from(([127, 0, 0, 1], fixture.brokers[1].ports.main));
@@ -95,15 +95,15 @@ async fn connect(fixture: &Fixture, is_local: bool, from: SocketAddr) -> (Client
 }
 
 #[expect(clippy::disallowed_methods, reason = "the test spawns its own concurrent callers")]
-async fn check(is_local: bool) {
+async fn check_state_is_released_on_close(is_local: bool) {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::start(dir.path(), "", &[("b", "autoCreateTopicEnable = true")], &[]).await;
     let (client, staying, notifications) = connect(&fixture, is_local, "10.1.2.3:4567".parse().unwrap()).await;
     let (_client, leaving, _notifications) = connect(&fixture, is_local, "10.1.2.3:4568".parse().unwrap()).await;
     let call = async |connection: &Connection, command: Command| connection.call(command, DEADLINE).await.unwrap();
 
-    assert_eq!(call(&staying, send("one")).await.code, response::SUCCESS);
-    let found = call(&staying, pull("0")).await;
+    assert_eq!(call(&staying, send_request("one")).await.code, response::SUCCESS);
+    let found = call(&staying, pull_request("0")).await;
     let bytes = found.body.to_bytes();
     let record = records(&bytes, BodyCrc::Check).next().unwrap().unwrap();
     assert_eq!((record.body, record.born_host), (b"one".as_slice(), staying.local()));
@@ -113,7 +113,7 @@ async fn check(is_local: bool) {
     wait_until("a consumer is notified of the other", async || notifications.count() > 0).await;
     let spawn_pull = |connection: &Connection| {
         let connection = connection.clone();
-        tokio::spawn(async move { connection.call(pull("1"), DEADLINE).await })
+        tokio::spawn(async move { connection.call(pull_request("1"), DEADLINE).await })
     };
     let (staying_pull, leaving_pull) = (spawn_pull(&staying), spawn_pull(&leaving));
     wait_until("both wait for a message", async || held_pulls(&fixture).await == 2).await;
@@ -127,17 +127,17 @@ async fn check(is_local: bool) {
     let response = staying_pull.await.unwrap().unwrap();
     assert_eq!(response.code, response::PULL_NOT_FOUND);
     wait_until("the broker has closed it", async || staying.is_closed()).await;
-    let gone = client.call(&staying.remote().to_string(), send("two"), DEADLINE).await;
+    let gone = client.call(&staying.remote().to_string(), send_request("two"), DEADLINE).await;
     assert!(matches!(gone, Err(CallError::Connect { .. })), "{gone:?}");
     fixture.stop().await;
 }
 
 #[tokio::test]
 async fn socket_client_state_is_released_on_close() {
-    check(false).await;
+    check_state_is_released_on_close(false).await;
 }
 
 #[tokio::test]
 async fn in_process_client_state_is_released_on_close() {
-    check(true).await;
+    check_state_is_released_on_close(true).await;
 }

@@ -12,12 +12,12 @@ use super::*;
 fn check(lines: &str, expected: Result<(u64, usize, usize, usize, usize), &str>) {
     let text = format!("[container]\n[container.limits]\n{lines}\n[[broker]]\nbrokerName = \"b\"\n");
     let loaded = Config::load(Path::new("container.toml"), text.as_bytes(), &outside());
-    let got = loaded.map(|(config, _warnings)| {
+    let actual = loaded.map(|(config, _warnings)| {
         let transport = Transport::new(transport_limits(&config));
         let limits = transport.limits();
         (limits.connections, limits.request_bytes, limits.partial_bytes, limits.outbound_bytes, limits.outbox_frames)
     });
-    assert_eq!(got.map_err(|errors| errors.to_string()), expected.map_err(str::to_owned), "{lines}");
+    assert_eq!(actual.map_err(|errors| errors.to_string()), expected.map_err(str::to_owned), "{lines}");
 }
 
 #[test]
@@ -27,6 +27,6 @@ fn sockets_have_the_limits_of_the_configuration() {
     let bytes = "inbound_bytes = \"17MiB\"\npartial_bytes = \"32MiB\"\noutbound_bytes = \"18MiB\"\n";
     let lines = format!("connections = 7\noutbox_frames = 9\n{bytes}");
     check(&lines, Ok((7, 17 * mib, 32 * mib, 18 * mib, 9)));
-    let short = "container.toml:3: limits.partial_bytes = \"31MiB\": expected bytes, 32MiB to 1TiB";
-    check("partial_bytes = \"31MiB\"", Err(short));
+    let too_small_error = "container.toml:3: limits.partial_bytes = \"31MiB\": expected bytes, 32MiB to 1TiB";
+    check("partial_bytes = \"31MiB\"", Err(too_small_error));
 }

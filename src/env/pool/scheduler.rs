@@ -155,7 +155,7 @@ mod tests {
 
     /// Runs `jobs_to_run` jobs on one thread. Each share is given as (weight, number of queued jobs), and `expected` is
     /// the number of jobs that each must have run.
-    fn check(shares: &[(usize, usize)], ran: usize, expected: &[usize]) {
+    fn check(shares: &[(usize, usize)], jobs_to_run: usize, expected: &[usize]) {
         let mut scheduler = FairScheduler::new(1);
         let ids: Vec<ShareId> = shares.iter().map(|(weight, _)| scheduler.add_share(*weight)).collect();
         for (id, (_, jobs)) in ids.iter().zip(shares) {
@@ -164,7 +164,7 @@ mod tests {
             }
         }
         let mut counts = vec![0; shares.len()];
-        for _ in 0..ran {
+        for _ in 0..jobs_to_run {
             let (id, ()) = scheduler.pop().unwrap();
             counts[ids.iter().position(|other| *other == id).unwrap()] += 1;
             scheduler.finish_job(id, JOB_NANOS);

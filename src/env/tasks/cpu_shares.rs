@@ -152,7 +152,7 @@ mod tests {
         let tasks = |(share, load): (usize, &Load)| std::iter::repeat_n((0, share), load.tasks);
         let mut sleeping: Vec<(u64, usize)> = loads.iter().enumerate().flat_map(tasks).collect();
         let (mut queue, mut now) = (VecDeque::new(), 0);
-        let (mut usage, mut turns) = (vec![(0, 0); loads.len()], 0);
+        let (mut usage, mut polls) = (vec![(0, 0); loads.len()], 0);
         while now < SECOND {
             for (since, share) in sleeping.extract_if(.., |(at, _)| *at <= now) {
                 members[share].add_waiting();
@@ -162,12 +162,12 @@ mod tests {
                 now = sleeping.iter().map(|(at, _)| *at).min().unwrap();
                 continue;
             };
-            if deferred_at != Some(turns) && !members[share].may_run(now) {
-                queue.push_back((since, share, Some(turns)));
+            if deferred_at != Some(polls) && !members[share].may_run(now) {
+                queue.push_back((since, share, Some(polls)));
                 now += DEFER_NANOS;
                 continue;
             }
-            turns += 1;
+            polls += 1;
             members[share].remove_waiting();
             let Load { run_nanos, sleep_nanos, .. } = loads[share];
             members[share].charge(run_nanos);
@@ -215,10 +215,10 @@ mod tests {
         let (early, late) = (shares.add_share(1), shares.add_share(1));
         (0..20_000).for_each(|_| early.charge(RUN_MAX_NANOS));
         late.add_waiting();
-        let turns = (0..).take_while(|turn| {
+        let polls = (0..).take_while(|poll| {
             late.charge(100_000);
-            !early.may_run(turn * 100_000)
+            !early.may_run(poll * 100_000)
         });
-        assert_eq!(turns.count(), 95);
+        assert_eq!(polls.count(), 95);
     }
 }

@@ -51,7 +51,7 @@ pub enum TaskKind {
     /// Replicates a commit log between two brokers. Cancel: closes the link. Error: the receiving replica reconnects.
     Replication,
     /// Carries messages between members of DLedger groups. Cancel: closes its stream. Error: reconnects to the peer.
-    Members,
+    RaftPeers,
     /// Owns the embedded NameServer. Cancel: persists and ends.
     NameServer,
     /// Runs the Controller, its calls or its writes.

@@ -152,7 +152,7 @@ pub(crate) fn parse(
     remaining: usize,
     last: Option<EntryId>,
 ) -> ParsedEntry<'_> {
-    match parse_any(bytes, position, remaining, last) {
+    match parse_without_record_check(bytes, position, remaining, last) {
         ParsedEntry::Entry(entry) if entry.kind == EntryKind::Message => {
             check_record(entry.body, position + HEADER_BYTES as i64)
                 .map_or_else(ParsedEntry::Corrupt, |()| ParsedEntry::Entry(entry))
@@ -162,7 +162,7 @@ pub(crate) fn parse(
 }
 
 /// Like `parse`, but does not validate the body. A Controller's entries do not hold commit log records.
-pub(crate) fn parse_any(
+pub(crate) fn parse_without_record_check(
     bytes: &[u8],
     position: PhysicalOffset,
     remaining: usize,

@@ -50,15 +50,15 @@ pub fn from_java<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
         return Ok(value);
     }
     let standard = Rewriter::rewrite(body)?;
-    let read = lenient::read(&standard);
-    if read.is_err()
+    let result = lenient::read(&standard);
+    if result.is_err()
         && let Some(deduplicated) = dedup_members(&standard)
         && let Ok(value) = lenient::read(&deduplicated)
     {
         return Ok(value);
     }
     // Report the error from before deduplication, whose line and column refer to the received body.
-    Ok(read?)
+    Ok(result?)
 }
 
 /// Returns the JSON with only the last of each set of duplicate members, or `None` if it is too large or invalid.

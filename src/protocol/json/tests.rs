@@ -74,7 +74,7 @@ fn keys_are_written_as_java_reads_them() {
 
 #[derive(Deserialize, PartialEq, Debug)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-enum Way {
+enum SampleEnum {
     OneWay,
     AnyWay,
 }
@@ -84,14 +84,19 @@ struct Client {
     number: i32,
     is_old: bool,
     name: String,
-    way: Way,
+    way: SampleEnum,
     tags: BTreeMap<i32, Option<u64>>,
 }
 
 #[test]
 fn values_are_coerced_to_the_field_type() {
-    let expected =
-        Client { number: 97, is_old: true, name: "5".into(), way: Way::AnyWay, tags: BTreeMap::from([(1, Some(2))]) };
+    let expected = Client {
+        number: 97,
+        is_old: true,
+        name: "5".into(),
+        way: SampleEnum::AnyWay,
+        tags: BTreeMap::from([(1, Some(2))]),
+    };
     for body in [
         r#"{"number":97,"is_old":true,"name":"5","way":"ANY_WAY","tags":{"1":2}}"#,
         r#"{"number":" 97","is_old":"true","name":5,"way":1,"tags":{1:"2"},"unknown":[{}]}"#,

@@ -102,7 +102,12 @@ impl Call {
                 id: metadata.client_id.unwrap_or_default(),
                 language: metadata.language.unwrap_or(language::OTHER),
             },
-            requests: Requests { stream, frames: FrameDecoder::default(), received: 0, charge: peer.requests.charge() },
+            requests: Requests {
+                stream,
+                frames: FrameDecoder::default(),
+                received: 0,
+                charge: peer.request_account.new_charge(),
+            },
             responses: Responses { respond, stream: None, peer: Arc::clone(peer), has_ended: false },
         })
     }
@@ -208,8 +213,8 @@ impl Responses {
         let frame = match (frame.len() <= SMALL_MESSAGE_BYTES, &self.stream) {
             (true, None) => frame.into(),
             // A stream can queue many responses, so the limit on concurrent calls does not bound them.
-            (true, Some(_)) => self.peer.responses.hold_small(frame)?,
-            (false, _) => self.peer.responses.hold(frame)?,
+            (true, Some(_)) => self.peer.response_account.hold_small(frame)?,
+            (false, _) => self.peer.response_account.hold(frame)?,
         };
         self.write(frame).await
     }

@@ -41,8 +41,8 @@ pub(in crate::proxy) struct Peer {
     pub shared: Arc<Shared>,
     pub remote: SocketAddr,
     pub local: SocketAddr,
-    pub requests: Arc<Account>,
-    pub responses: Arc<Account>,
+    pub request_account: Arc<Account>,
+    pub response_account: Arc<Account>,
     /// Permits for long polls. There are half as many permits as allowed streams, so a stream is always free for an
     /// ack.
     pub long_polls: Semaphore,
@@ -88,8 +88,8 @@ pub(in crate::proxy) async fn accept(shared: Arc<Shared>, listener: TcpListener)
 }
 
 /// Spawns a task to serve a connection whose next bytes are the HTTP/2 preface.
-pub(in crate::proxy) fn spawn_connection(shared: &Arc<Shared>, arrival: AcceptedConnection) {
-    shared.spawn(TaskKind::Connection, serve(Arc::clone(shared), arrival));
+pub(in crate::proxy) fn spawn_connection(shared: &Arc<Shared>, accepted: AcceptedConnection) {
+    shared.spawn(TaskKind::Connection, serve(Arc::clone(shared), accepted));
 }
 
 /// Serves one connection until it and its calls have ended.
@@ -98,8 +98,8 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
     let peer = Arc::new(Peer {
         remote: stream.remote(),
         local: stream.local().unwrap_or(shared.grpc_address),
-        requests: shared.request_bytes.account(),
-        responses: shared.response_bytes.account(),
+        request_account: shared.request_bytes.new_account(),
+        response_account: shared.response_bytes.new_account(),
         long_polls: Semaphore::new(calls as usize / 2),
         last_call: AtomicI64::new(0),
         shared: Arc::clone(&shared),

@@ -105,7 +105,7 @@ fn has_no_control_chars(text: &str) -> bool {
 }
 
 /// Returns whether `text` is non-empty but contains only whitespace.
-fn is_blank(text: &str) -> bool {
+fn is_only_whitespace(text: &str) -> bool {
     !text.is_empty() && text.trim().is_empty()
 }
 
@@ -117,7 +117,7 @@ fn check_user_properties(message: &Message, system: &SystemProperties, options: 
         "too many user properties, max is {limit}; there are {count}, above userPropertyMaxNum"
     );
     let tag = system.tag();
-    require!(!is_blank(tag), IllegalMessageTag, "tag {BLANK_ERROR}; it is {tag:?}");
+    require!(!is_only_whitespace(tag), IllegalMessageTag, "tag {BLANK_ERROR}; it is {tag:?}");
     require!(!tag.contains('|'), IllegalMessageTag, "tag cannot contain '|'; it is {tag:?}");
     require!(has_no_control_chars(tag), IllegalMessageTag, "tag {CONTROL_CHAR_ERROR}; it is {tag:?}");
     let mut bytes = tag.len();
@@ -140,7 +140,7 @@ fn check_user_properties(message: &Message, system: &SystemProperties, options: 
         bytes += name.len() + value.len();
     }
     for key in &system.keys {
-        require!(!is_blank(key), IllegalMessageKey, "key {BLANK_ERROR}; it is {key:?}");
+        require!(!is_only_whitespace(key), IllegalMessageKey, "key {BLANK_ERROR}; it is {key:?}");
         require!(has_no_control_chars(key), IllegalMessageKey, "key {CONTROL_CHAR_ERROR}; it is {key:?}");
         bytes += key.len();
     }
@@ -156,7 +156,7 @@ fn check_user_properties(message: &Message, system: &SystemProperties, options: 
 
 fn check_system_properties(system: &SystemProperties, options: &Options, now: Millis) -> Result<(), Error> {
     let (group, limit) = (system.message_group(), options.message_group_bytes);
-    require!(!is_blank(group), IllegalMessageGroup, "message group {BLANK_ERROR}; it is {group:?}");
+    require!(!is_only_whitespace(group), IllegalMessageGroup, "message group {BLANK_ERROR}; it is {group:?}");
     require!(
         limit == 0 || group.len() < limit,
         IllegalMessageGroup,

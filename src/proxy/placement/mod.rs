@@ -148,7 +148,7 @@ async fn newly_deleted(shared: &Shared, topic: &str, route: &Route, stored: &Que
 }
 
 fn writable_brokers(route: &Route) -> impl Iterator<Item = (&str, u16)> {
-    route.writable().map(|broker_queues| (&*broker_queues.master.name, broker_queues.writable))
+    route.writable().map(|broker_queues| (&*broker_queues.master.name, broker_queues.write_queues))
 }
 
 async fn cached_layout(

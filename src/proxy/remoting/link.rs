@@ -56,20 +56,24 @@ impl Link {
 
     /// Forwards requests until the client has disconnected and its last requests have completed. The task also ends
     /// when it has neither a broker connection nor queued requests.
-    pub(super) async fn run(mut self, mut jobs: Receiver<Box<ForwardRequest>>) {
-        while let Some(job) = jobs.recv().await {
+    pub(super) async fn run(mut self, mut queued_requests: Receiver<Box<ForwardRequest>>) {
+        while let Some(forward_request) = queued_requests.recv().await {
             match self.connection().await {
                 // `connection` has just sent this heartbeat, or an identical one was sent a moment ago.
-                Ok(_) if job.command.code == request::HEART_BEAT => job.reply.respond(Command::default()),
-                Ok(connection) => self.forward(connection, *job).await,
+                Ok(_) if forward_request.command.code == request::HEART_BEAT => {
+                    forward_request.reply.respond(Command::default())
+                }
+                Ok(connection) => self.forward(connection, *forward_request).await,
                 Err(error_response) => {
                     // Fail all queued requests too. Otherwise each would wait for a connection attempt of its own.
-                    let waiting = (0..jobs.len()).map_while(|_| jobs.try_recv().ok());
-                    waiting.chain([job]).for_each(|job| job.reply.respond(error_response.clone()));
+                    let waiting = (0..queued_requests.len()).map_while(|_| queued_requests.try_recv().ok());
+                    waiting
+                        .chain([forward_request])
+                        .for_each(|forward_request| forward_request.reply.respond(error_response.clone()));
                 }
             }
             if self.open.is_none() {
-                self.relay.forget_link_if(&self.broker, || jobs.is_empty());
+                self.relay.forget_link_if(&self.broker, || queued_requests.is_empty());
             }
         }
         let _all_completed = self.calls.acquire_many(CALLS_MAX).await;

@@ -84,7 +84,7 @@ async fn take_delivery<'a>(
     };
     let delivery = Delivery { group, topic, lite_topic: is_lite.then_some(lite_topic), receipt };
     if let Some(session) = shared.sessions.find(caller.id()?) {
-        session.release(&delivery);
+        session.remove_lease(&delivery);
     }
     Ok(delivery)
 }

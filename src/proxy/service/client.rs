@@ -41,7 +41,7 @@ async fn run_telemetry(
     Call { caller, requests, responses }: &mut Call,
     session: &Arc<Session>,
 ) -> Result<Code, GrpcFailure> {
-    let outbox = session.open_outbox(&caller.peer.responses);
+    let outbox = session.open_outbox(&caller.peer.response_account);
     responses.open()?;
     loop {
         let outgoing = async {

@@ -48,7 +48,7 @@ const POP_RESPONSE_GRACE: Duration = Duration::from_secs(15);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a departed client's broker connection stays open for a response that may be in transit.
-const LINGER: Duration = Duration::from_millis(200);
+const LATE_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 /// No messages are popped for a connection that has this many bytes of unread responses.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
@@ -128,7 +128,7 @@ impl<'a> ReceivePoll<'a> {
         }
         check_leases(caller, &session, is_lite).await?;
         require!(
-            caller.peer.responses.held() < UNREAD_BYTES_MAX,
+            caller.peer.response_account.held() < UNREAD_BYTES_MAX,
             TooManyRequests,
             "flow limit; the client has not yet read the messages that were sent to it"
         );
@@ -306,7 +306,7 @@ impl<'a> ReceivePoll<'a> {
         let read = if is_lite { pop_response::decode_lite_pop } else { pop_response::decode_pop };
         let deliveries = read(&response.ext, body, &master.name)?.into_iter().map(|(record, handle)| {
             let is_renewed = self.lease_time() == Some(handle.invisible_time);
-            let receipt = Receipt { handle, physical_offset: record.physical_offset, is_renewed };
+            let receipt = Receipt { handle, physical_offset: record.physical_offset, is_auto_renewed: is_renewed };
             let lite_topic = if is_lite { record.property(key::LITE_TOPIC) } else { None };
             (record, Delivery { group: &self.group.0.group_name, topic: &self.topic.name, lite_topic, receipt })
         });
@@ -328,7 +328,7 @@ impl<'a> ReceivePoll<'a> {
             false => Err(GrpcFailure::Cancelled),
         };
         responses.end(outcome.as_ref().err());
-        let early_result = tokio::time::timeout(LINGER, &mut pop).await;
+        let early_result = tokio::time::timeout(LATE_RESPONSE_WAIT, &mut pop).await;
         stream_guard.abort();
         let response = match early_result {
             Ok(response) => response,
@@ -392,19 +392,19 @@ impl<'a> ReceivePoll<'a> {
     fn encode(&self, deliveries: &[PoppedDelivery<'_>], body: &Bytes) -> (usize, Result<Bytes, Error>) {
         let shared = self.caller.shared();
         let (mut out, mut charge) =
-            (Vec::with_capacity(body.len() + 256 * deliveries.len()), self.caller.peer.responses.charge());
+            (Vec::with_capacity(body.len() + 256 * deliveries.len()), self.caller.peer.response_account.new_charge());
         append_response(Content::Status(Code::Ok.into()), &mut out);
         let (mut count, mut budget_error) = (0, None);
         for (record, delivery) in deliveries {
             let mut message = message::to_grpc_message(record, body, self.topic.clone(), self.caller.language);
             let system = message.system_properties.get_or_insert_default();
-            system.receipt_handle = Some(delivery.receipt.text());
+            system.receipt_handle = Some(delivery.receipt.encode());
             system.invisible_duration = Some(api::Duration::from_millis(delivery.receipt.handle.invisible_time));
             if let Err(error) = charge.grow(record.bytes.len().max(message.body.len())) {
                 budget_error = Some(error);
                 break;
             }
-            if self.auto_renew && !self.session.lease(delivery, self.caller.peer.remote, shared.monotonic_now()) {
+            if self.auto_renew && !self.session.add_lease(delivery, self.caller.peer.remote, shared.monotonic_now()) {
                 break;
             }
             append_response(Content::Message(message), &mut out);
@@ -418,7 +418,7 @@ impl<'a> ReceivePoll<'a> {
 
     async fn release_messages(&self, deliveries: &[PoppedDelivery<'_>]) {
         for (_, delivery) in deliveries {
-            self.session.release(delivery);
+            self.session.remove_lease(delivery);
             log_if_failed(delivery.change_visibility(self.caller.shared(), VisibilityChange::RELEASE).await.err());
         }
     }

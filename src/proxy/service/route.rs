@@ -32,7 +32,7 @@ pub(in crate::proxy) async fn route(
     }
     let types = metadata::message_types(shared, topic, &route, Duration::ZERO).await?;
     let queues = route.brokers.iter().flat_map(|broker_queues| {
-        (0..broker_queues.readable.max(broker_queues.writable).max(1)).map(|id| MessageQueue {
+        (0..broker_queues.read_queues.max(broker_queues.write_queues).max(1)).map(|id| MessageQueue {
             accept_message_types: types.iter().map(|kind| i32::from(*kind)).collect(),
             ..queue(&request.topic, broker_queues, Some(id), &endpoints)
         })
@@ -55,7 +55,7 @@ pub(in crate::proxy) async fn assignment(
     let group = metadata::group(shared, group, Some(&route), CACHE_MAX_AGE).await?;
     let by_queue = group.0.consume_message_orderly && group.lite_parent().is_none();
     let assignments = route.readable().flat_map(|broker_queues| {
-        let ids = 0..if by_queue { broker_queues.readable } else { 1 };
+        let ids = 0..if by_queue { broker_queues.read_queues } else { 1 };
         ids.map(|id| Assignment {
             message_queue: Some(queue(&request.topic, broker_queues, by_queue.then_some(id), &endpoints)),
         })
@@ -70,12 +70,13 @@ fn queue(
     id: Option<u16>,
     endpoints: &Endpoints,
 ) -> MessageQueue {
-    let permission = match [broker_queues.readable, broker_queues.writable].map(|queues| id.unwrap_or(0) < queues) {
-        [true, true] => Permission::ReadWrite,
-        [true, false] => Permission::Read,
-        [false, true] => Permission::Write,
-        [false, false] => Permission::None,
-    };
+    let permission =
+        match [broker_queues.read_queues, broker_queues.write_queues].map(|queues| id.unwrap_or(0) < queues) {
+            [true, true] => Permission::ReadWrite,
+            [true, false] => Permission::Read,
+            [false, true] => Permission::Write,
+            [false, false] => Permission::None,
+        };
     MessageQueue {
         topic: topic.clone(),
         id: id.map_or(-1, i32::from),

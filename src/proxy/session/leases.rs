@@ -32,9 +32,9 @@ pub(super) struct Lease {
     lite_topic: Option<String>,
     /// The latest receipt handle. The consumer has only the original one.
     receipt: String,
-    is_renewed: bool,
+    needs_renewal: bool,
     /// Whether a renewal or other visibility change is in progress.
-    is_pending: bool,
+    is_changing: bool,
     /// The remote address of the connection that carried the message.
     delivered_via: SocketAddr,
     /// Whether the consumer may never have received the message. Renewing it would then hide it from all consumers.
@@ -46,7 +46,7 @@ pub(super) struct Lease {
 
 impl Lease {
     pub(super) fn is_renewable(&self) -> bool {
-        self.is_renewed && !self.is_pending && !self.may_be_lost
+        self.needs_renewal && !self.is_changing && !self.may_be_lost
     }
 
     /// Returns whether the lease is renewable and started less than `max_age` ago.
@@ -72,8 +72,8 @@ impl Leases {
             topic: delivery.topic.to_owned(),
             lite_topic: delivery.lite_topic.map(str::to_owned),
             receipt: receipt.to_string(),
-            is_renewed: receipt.is_renewed,
-            is_pending: false,
+            needs_renewal: receipt.is_auto_renewed,
+            is_changing: false,
             delivered_via,
             may_be_lost: false,
             started_at: now,
@@ -122,7 +122,7 @@ impl Leases {
     pub(super) fn begin_changes(&mut self, is_chosen: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
         let mut by_broker: HashMap<&str, Vec<Lease>> = HashMap::new();
         for ((broker, _), lease) in self.0.iter_mut().filter(|(_, lease)| is_chosen(lease)) {
-            lease.is_pending = true;
+            lease.is_changing = true;
             by_broker.entry(broker).or_default().push(lease.clone());
         }
         by_broker.into_values().collect()
@@ -138,7 +138,7 @@ impl Leases {
     /// failed.
     pub(super) fn finish_change(&mut self, lease: &Lease, receipt: &Receipt<'_>, expires_at: Option<Duration>) {
         if let Some(current) = self.0.get_mut(&key(receipt)).filter(|current| current.started_at == lease.started_at) {
-            (current.receipt, current.expires_at, current.is_pending) =
+            (current.receipt, current.expires_at, current.is_changing) =
                 (receipt.to_string(), expires_at.unwrap_or(lease.expires_at), false);
         }
     }

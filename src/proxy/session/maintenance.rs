@@ -180,7 +180,7 @@ async fn change_lease(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, 
     let expires_at = shared.monotonic_now() + Duration::from_millis(change.millis.unsigned_abs());
     match delivery.change_visibility(&shared, change).await {
         Ok(receipt) => session.state().leases.finish_change(&lease, &receipt, Some(expires_at)),
-        Err(Error::Refused(Code::InvalidReceiptHandle, _)) if is_held() => session.release(&delivery),
+        Err(Error::Refused(Code::InvalidReceiptHandle, _)) if is_held() => session.remove_lease(&delivery),
         Err(error) => {
             tracing::debug!(client = %session.id, %error, "cannot change the invisible time of a message");
             session.state().leases.finish_change(&lease, &delivery.receipt, None);

@@ -153,7 +153,7 @@ impl Session {
 
     /// Starts a lease, which tracks a delivered message until the client reports its outcome. Returns `false` if the
     /// session has ended.
-    pub(super) fn lease(&self, delivery: &Delivery<'_>, delivered_via: SocketAddr, now: Duration) -> bool {
+    pub(super) fn add_lease(&self, delivery: &Delivery<'_>, delivered_via: SocketAddr, now: Duration) -> bool {
         let mut state = self.state();
         state.leases.add(delivery, delivered_via, now);
         !state.has_ended
@@ -165,7 +165,7 @@ impl Session {
         self.state().leases.on_connection_lost(peer, last_call, now);
     }
 
-    pub(super) fn release(&self, delivery: &Delivery<'_>) {
+    pub(super) fn remove_lease(&self, delivery: &Delivery<'_>) {
         self.state().leases.remove(delivery);
     }
 

@@ -23,7 +23,7 @@ const REPORT_BUFFER_BYTES: usize = 1_024;
 const FRAME_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Length of a Java slave's first report. This many bytes are also enough to recognize the native hello.
-const FIRST_BYTES: usize = 8;
+const FIRST_READ_BYTES: usize = 8;
 
 /// The source of incoming follower connections.
 pub enum Listener {
@@ -61,12 +61,12 @@ pub enum FollowerHello {
 /// Returns [`LinkError`] if the message is invalid or the follower disconnects first.
 pub async fn read_hello(reader: &mut ReadHalf) -> Result<FollowerHello, LinkError> {
     let mut bytes = [0; HELLO_BYTES];
-    reader.read_exact(&mut bytes[..FIRST_BYTES]).await.map_err(to_link_error)?;
+    reader.read_exact(&mut bytes[..FIRST_READ_BYTES]).await.map_err(to_link_error)?;
     if bytes[..4] != GREETING.to_be_bytes() {
         let report = Report::decode(Dialect::Java, &bytes).ok_or(LinkError::PeerClosed)?;
         return Ok(FollowerHello::Java(report));
     }
-    reader.read_exact(&mut bytes[FIRST_BYTES..]).await.map_err(to_link_error)?;
+    reader.read_exact(&mut bytes[FIRST_READ_BYTES..]).await.map_err(to_link_error)?;
     let term = match Hello::has_term(&bytes)? {
         false => None,
         true => Some(read_array::<HELLO_TERM_BYTES>(reader).await?),

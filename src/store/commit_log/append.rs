@@ -196,7 +196,7 @@ impl Writer {
             if outcome.failure.is_some() {
                 // `Stopping` is only a placeholder here. It is replaced below with the real error for every entry that
                 // was not written.
-                outcome.results.push(Err(AppendError::NotWritable));
+                outcome.results.push(Err(AppendError::Stopping));
                 continue;
             }
             outcome.results.push(Ok(match &entry {
@@ -216,7 +216,7 @@ impl Writer {
             let reason = failure.to_string();
             let reason =
                 if failure.is_disk_full() { AppendError::DiskFull(reason) } else { AppendError::Poisoned(reason) };
-            let refused = |result: &&mut Result<_, _>| matches!(result, Err(AppendError::NotWritable));
+            let refused = |result: &&mut Result<_, _>| matches!(result, Err(AppendError::Stopping));
             outcome.results.iter_mut().filter(refused).for_each(|result| *result = Err(reason.clone()));
         }
         outcome
@@ -387,7 +387,7 @@ impl Writer {
             Err(error) => {
                 pending.assignments.drain(..).rev().for_each(|assignment| assignment.queue.unassign(assignment.offset));
                 let unwritten = outcome.results[pending.first_result..].iter_mut().filter(|result| result.is_ok());
-                unwritten.for_each(|result| *result = Err(AppendError::NotWritable));
+                unwritten.for_each(|result| *result = Err(AppendError::Stopping));
                 outcome.failure = Some(error);
             }
         }

@@ -68,7 +68,7 @@ pub(crate) fn scan_next_offsets(
         {
             // The topic's offsets restart at 0. Dispatch may already have removed queues that this scan has seen.
             let counted = queues.values().map(|(queue, ..)| queue).filter(|queue| *queue.topic == *topic);
-            let restarted: Vec<_> = counted.cloned().chain(shared.queues.of_topic(topic)).collect();
+            let restarted: Vec<_> = counted.cloned().chain(shared.queues.queues_for_topic(topic)).collect();
             for queue in restarted {
                 queues.insert(queue.serial, (queue, QueueOffset(0), record.physical_offset));
             }

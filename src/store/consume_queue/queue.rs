@@ -390,9 +390,9 @@ impl Queue {
     }
 
     /// Returns whether the file that starts at queue offset `unit` holds entries of this queue.
-    pub(crate) fn uses_file(&self, unit: i64) -> bool {
+    pub(crate) fn uses_file(&self, file_start: i64) -> bool {
         let state = self.lock();
-        state.first_file.is_some_and(|first| first <= unit) && unit < state.file_end
+        state.first_file.is_some_and(|first| first <= file_start) && file_start < state.file_end
     }
 
     /// Records that the queue was taken off a write list but not written. Returns the lists to which the caller must
@@ -513,10 +513,10 @@ impl Queue {
 
     /// Sets the oldest file before retention deletes the earlier ones. Returns `false` and does nothing if the
     /// truncation count is no longer `truncations`.
-    pub(super) fn set_first_file(&self, unit: i64, truncations: u32) -> bool {
+    pub(super) fn set_first_file(&self, file_start: i64, truncations: u32) -> bool {
         let mut state = self.lock();
         if state.truncations == truncations {
-            state.first_file = Some(unit);
+            state.first_file = Some(file_start);
         }
         state.truncations == truncations
     }

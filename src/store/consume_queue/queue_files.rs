@@ -104,7 +104,7 @@ impl QueueTable {
         let (mut queues, mut shortened) = (TopicQueues::default(), Vec::new());
         for entry in disk.list(&dir).map_err(Error::io("list", &dir))?.iter().filter(|entry| entry.is_dir) {
             let Ok(id) = entry.name.parse() else { continue };
-            let serial = self.serial.fetch_add(1, Ordering::Relaxed);
+            let serial = self.next_serial.fetch_add(1, Ordering::Relaxed);
             // An empty placeholder queue lets loading use the same file helpers as normal reads.
             let placeholder = Queue::new(Arc::clone(&name), QueueId(id), serial);
             let (found, is_shortened) = self.find_bounds(disk, &placeholder, recovery_start, log_start)?;

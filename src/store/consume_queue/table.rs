@@ -73,7 +73,7 @@ pub(crate) struct QueueTable {
     pub(crate) dir: PathBuf,
     /// Number of entries per file.
     pub(crate) file_units: i64,
-    pub(crate) serial: AtomicU64,
+    pub(crate) next_serial: AtomicU64,
     pub(crate) table: RwLock<HashMap<Arc<str>, TopicQueues>>,
     /// Queues with entries in memory. May also contain queues that have been written since they were added.
     dirty: Mutex<Vec<Arc<Queue>>>,
@@ -101,7 +101,7 @@ impl QueueTable {
             files,
             dir,
             file_units,
-            serial,
+            next_serial: serial,
             removals: AtomicU64::new(0),
             table,
             dirty,
@@ -119,12 +119,12 @@ impl QueueTable {
     }
 
     /// Whether a topic has queues.
-    pub(super) fn has(&self, topic: &str) -> bool {
+    pub(super) fn has_topic(&self, topic: &str) -> bool {
         self.table.read().unwrap_or_else(PoisonError::into_inner).contains_key(topic)
     }
 
     /// The queues of a topic.
-    pub(super) fn of_topic(&self, topic: &str) -> Vec<Arc<Queue>> {
+    pub(super) fn queues_for_topic(&self, topic: &str) -> Vec<Arc<Queue>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         table.get(topic).into_iter().flat_map(TopicQueues::iter).cloned().collect()
     }
@@ -149,7 +149,7 @@ impl QueueTable {
         if let Some(found) = queues.get(queue) {
             return Arc::clone(found);
         }
-        let created = Arc::new(Queue::new(name, queue, self.serial.fetch_add(1, Ordering::Relaxed)));
+        let created = Arc::new(Queue::new(name, queue, self.next_serial.fetch_add(1, Ordering::Relaxed)));
         if queues.is_empty() {
             self.count_if_lite(topic);
         }
@@ -180,10 +180,10 @@ impl QueueTable {
     /// Normally the next message recreates a queue at offset 0. But the leader does not make sends wait for a deletion
     /// to commit, so it may already have assigned offsets to messages after the record. In that case the new queue
     /// continues with those offsets.
-    pub(super) fn remove_at_record(&self, topic: &str, numbering: OffsetSource) -> usize {
+    pub(super) fn remove_at_record(&self, topic: &str, offset_source: OffsetSource) -> usize {
         let mut units = 0;
         for old in self.remove(topic) {
-            if let Some(next) = old.next_offset_if_ahead(numbering) {
+            if let Some(next) = old.next_offset_if_ahead(offset_source) {
                 self.successor(&old).assign_from(next);
             }
             units += old.delete();
@@ -274,7 +274,7 @@ impl QueueTable {
 
     /// How many queues were loaded or created since the store was opened.
     pub(crate) fn created_count(&self) -> u64 {
-        self.serial.load(Ordering::Relaxed)
+        self.next_serial.load(Ordering::Relaxed)
     }
 
     /// How many topics were removed since the store was opened.

@@ -37,12 +37,16 @@ pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
 
 /// Removes the queues of a tombstone's topic, if it has any. Returns the topic and the number of entries that its
 /// queues held in memory. The caller must schedule the deletion of the files.
-pub(crate) fn apply(shared: &Shared, tombstone: &RecordView<'_>, numbering: OffsetSource) -> Option<(String, usize)> {
+pub(crate) fn apply(
+    shared: &Shared,
+    tombstone: &RecordView<'_>,
+    offset_source: OffsetSource,
+) -> Option<(String, usize)> {
     // If this store wrote the tombstone, it deleted the queues at that time. Any queues that it has now belong to a
     // recreated topic.
-    let topic =
-        deleted_topic(tombstone).filter(|topic| numbering != OffsetSource::Local && shared.queues.has(topic))?;
-    Some((topic.to_owned(), shared.queues.remove_at_record(topic, numbering)))
+    let topic = deleted_topic(tombstone)
+        .filter(|topic| offset_source != OffsetSource::Local && shared.queues.has_topic(topic))?;
+    Some((topic.to_owned(), shared.queues.remove_at_record(topic, offset_source)))
 }
 
 /// The tombstones that have been dispatched.

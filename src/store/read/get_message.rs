@@ -167,7 +167,7 @@ impl View {
         for unit in units {
             let size = usize::try_from(unit.size).unwrap_or(0);
             let is_hot = end - unit.physical <= hot_bytes;
-            if limits.is_full(&selection, size, is_hot) {
+            if limits.is_batch_full(&selection, size, is_hot) {
                 break;
             }
             selection.next = selection.next + 1;
@@ -263,7 +263,7 @@ impl Limits {
 
     /// Returns whether a record of `size` bytes would exceed the limits (Java: `isTheBatchFull`). The first message
     /// always fits.
-    fn is_full(&self, selection: &Selection, size: usize, is_hot: bool) -> bool {
+    fn is_batch_full(&self, selection: &Selection, size: usize, is_hot: bool) -> bool {
         let units = selection.units.len();
         units > 0 && (units + 1 > self.messages(is_hot) || selection.bytes + size > self.bytes(is_hot))
     }

@@ -22,14 +22,14 @@ pub fn check_log(disk: &dyn Disk, store: &StoreOptions) -> Result<(), Error> {
     let log = &store.commit_log;
     let is_file = |entry: &DirEntry| !entry.is_dir && entry.len > 0 && layout::parse_offset_name(&entry.name).is_some();
     let has_log = disk.list(log).map_err(Error::io("list", log))?.iter().any(is_file);
-    if has_log || !checkpoint_has_messages(disk, store)? && !has_units(disk, &store.consume_queue())? {
+    if has_log || !checkpoint_has_messages(disk, store)? && !has_queue_entries(disk, &store.consume_queue())? {
         return Ok(());
     }
     Err(Error::MissingCommitLog {
         log: log.clone(),
         queues: store.consume_queue(),
         checkpoint: store.checkpoint(),
-        give_way: store.resync_marker(),
+        resync_marker: store.resync_marker(),
     })
 }
 
@@ -43,7 +43,7 @@ fn checkpoint_has_messages(disk: &dyn Disk, store: &StoreOptions) -> Result<bool
 
 /// Returns whether any consume queue file has an entry. After the log was truncated to its start, the files still exist
 /// but hold only zeros.
-fn has_units(disk: &dyn Disk, queues: &Path) -> Result<bool, Error> {
+fn has_queue_entries(disk: &dyn Disk, queues: &Path) -> Result<bool, Error> {
     for topic in subdirectories(disk, queues)? {
         for queue in subdirectories(disk, &queues.join(&topic.name))? {
             let queue = queues.join(&topic.name).join(queue.name);

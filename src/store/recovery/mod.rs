@@ -34,7 +34,7 @@ use super::consume_queue::tombstones::Tombstones;
 use super::error::Error;
 use super::files::owner::claim;
 use super::options::Options;
-use super::replica::quarantine::{quarantine_and_resync, remove_unfinished};
+use super::replica::quarantine::{quarantine_store_if_requested, remove_unfinished};
 use super::retention::disk_limits::PendingWork;
 use super::retention::reserve;
 use super::store::Store;
@@ -125,7 +125,7 @@ impl Store {
     fn try_open(options: &Options, disk: &Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
         progress.enter(Phase::Loading);
         let store = &options.store;
-        if let Some(quarantine_dir) = quarantine_and_resync(store, disk.as_ref(), now.wall)? {
+        if let Some(quarantine_dir) = quarantine_store_if_requested(store, disk.as_ref(), now.wall)? {
             tracing::warn!(dir = %quarantine_dir.display(), "resync requested: the store's data was moved to a quarantine directory, and the store starts empty");
         } else if !options.is_resyncing {
             check_log(disk.as_ref(), store)?;

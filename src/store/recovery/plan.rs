@@ -24,7 +24,7 @@ pub(super) struct DiskState {
     pub(super) segment_times: Vec<(i64, Option<Millis>)>,
     /// The highest log position in any queue. Collected only after a graceful shutdown that left no position in the
     /// checkpoint, as Java 5.5 does when it ran for less than a minute.
-    pub(super) newest_unit: Option<PhysicalOffset>,
+    pub(super) max_queued_position: Option<PhysicalOffset>,
     /// Whether the consume queue directory has at least one topic directory.
     pub(super) has_queues: bool,
 }
@@ -78,7 +78,7 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
         }
         (AtCheckpoint::Record, None) => from(position.0),
         (AtCheckpoint::Unknown, None) => from(segment_before(disk_state, position)),
-        (AtCheckpoint::Outside, _) => match disk_state.newest_unit {
+        (AtCheckpoint::Outside, _) => match disk_state.max_queued_position {
             Some(newest) => from(segment_before(disk_state, newest + 1)),
             None => from(segment_by_time(disk_state)),
         },
@@ -127,7 +127,7 @@ mod tests {
             checkpoint,
             at_checkpoint,
             segment_times: vec![(100, Some(Millis(40))), (200, Some(Millis(50))), (300, Some(Millis(51)))],
-            newest_unit: None,
+            max_queued_position: None,
             has_queues: true,
         }
     }
@@ -166,9 +166,9 @@ mod tests {
     #[test]
     fn starts_from_the_newest_queue_entry_after_a_graceful_shutdown() {
         let mut clean = disk_state(0, None, AtCheckpoint::Outside);
-        clean.newest_unit = Some(PhysicalOffset(300));
+        clean.max_queued_position = Some(PhysicalOffset(300));
         check(&clean, 300, None);
-        clean.newest_unit = Some(PhysicalOffset(299));
+        clean.max_queued_position = Some(PhysicalOffset(299));
         check(&clean, 200, None);
     }
 

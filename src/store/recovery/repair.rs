@@ -67,10 +67,10 @@ impl Recovery<'_> {
             let range = self.shared.queues.get(topic, queue).map(|queue| queue.range()).unwrap_or_default();
             (range.max.0, range.min < range.max)
         });
-        let (expected, is_confirmed) = *next;
+        let (expected, is_reliable) = *next;
         // Offset 0 is usually legitimate, because a recreated topic starts there. It is suspect only if one flipped bit
         // turns the expected offset into 0 and the next record continues the old sequence.
-        let is_suspect = is_confirmed
+        let is_suspect = is_reliable
             && found.0 != expected
             && (found.0 != 0 || expected.count_ones() == 1 && self.next_queue_offset(record)? == Some(expected + 1));
         if is_suspect

@@ -34,7 +34,7 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
         segment_bytes: options.segment_bytes(),
         at_checkpoint: AtCheckpoint::Outside,
         segment_times: Vec::new(),
-        newest_unit: None,
+        max_queued_position: None,
         has_queues: queues.iter().any(|entry| entry.is_dir),
         checkpoint,
     };
@@ -42,7 +42,7 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
     if position.0 > 0 && disk_state.contains(position) {
         disk_state.at_checkpoint = at_checkpoint(options, disk, position)?;
     } else if !disk_state.crashed && disk_state.has_queues {
-        disk_state.newest_unit = newest_unit(options, shared_disk, disk_state.log_start)?;
+        disk_state.max_queued_position = max_queued_position(options, shared_disk, disk_state.log_start)?;
     } else {
         for base in segments {
             let header = read_header(options, disk, PhysicalOffset(base))?;
@@ -83,7 +83,11 @@ fn segments(options: &Options, disk: &dyn Disk) -> Result<Vec<i64>, Error> {
 }
 
 /// Returns the highest log position in any consume queue.
-fn newest_unit(options: &Options, disk: &Arc<dyn Disk>, log_start: i64) -> Result<Option<PhysicalOffset>, Error> {
+fn max_queued_position(
+    options: &Options,
+    disk: &Arc<dyn Disk>,
+    log_start: i64,
+) -> Result<Option<PhysicalOffset>, Error> {
     let shared = Shared::new(options.clone(), Arc::clone(disk), log_start, log_start)?;
     shared.queues.load(disk.as_ref(), PhysicalOffset(i64::MAX), PhysicalOffset(log_start))?;
     shared.queues.newest_physical()

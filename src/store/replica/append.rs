@@ -64,7 +64,7 @@ impl ReplicaStream {
     /// Creates a stream that continues at `end`, the end of the log.
     pub(crate) fn new(end: PhysicalOffset, segment_bytes: i64, crc: BodyCrc) -> ReplicaStream {
         let partial = BytesMut::new();
-        let (last_rejection, gap) = (None, None);
+        let (last_rejection, corrupt_region) = (None, None);
         ReplicaStream {
             segment_bytes,
             crc,
@@ -73,7 +73,7 @@ impl ReplicaStream {
             received: end,
             in_padding: false,
             last_rejection,
-            corrupt_region: gap,
+            corrupt_region,
             has_zero_sector: false,
         }
     }
@@ -409,7 +409,7 @@ mod tests {
 
     /// Feeds `log` to a stream, cycling through the frame lengths in `frames`. Returns the bytes that a replica would
     /// write, and the stream.
-    fn copy(log: &[u8], frames: &[usize]) -> (Vec<u8>, ReplicaStream) {
+    fn replicate(log: &[u8], frames: &[usize]) -> (Vec<u8>, ReplicaStream) {
         let (mut stream, mut copied, mut rest) = (stream(), Vec::new(), log);
         for len in frames.iter().cycle() {
             let (frame, later) = rest.split_at(*len.min(&rest.len()));
@@ -436,12 +436,12 @@ mod tests {
     fn the_replica_equals_the_log_for_any_frame_size() {
         let log = log(0);
         for frame in 1..log.len() + 1 {
-            assert_eq!(copy(&log, &[frame]).0, log, "frames of {frame}");
+            assert_eq!(replicate(&log, &[frame]).0, log, "frames of {frame}");
         }
         for frames in [[1, 700, 91], [8, 1, 1015], [115, 8, 3]] {
-            assert_eq!(copy(&log, &frames).0, log, "{frames:?}");
+            assert_eq!(replicate(&log, &frames).0, log, "{frames:?}");
         }
-        assert_eq!(copy(&self::log(0xFF), &[100]).0, log, "padding is not replicated");
+        assert_eq!(replicate(&self::log(0xFF), &[100]).0, log, "padding is not replicated");
     }
 
     #[test]
@@ -449,10 +449,10 @@ mod tests {
         let log = log(0);
         let first = record(SEGMENT, 100);
         for split_at in 1..first.len() {
-            let (copied, stream) = copy(&log[..split_at], &[split_at]);
+            let (copied, stream) = replicate(&log[..split_at], &[split_at]);
             assert_eq!((copied.len(), stream.partial.len()), (0, split_at));
         }
-        let (copied, stream) = copy(&log[..first.len() + 9], &[SEGMENT]);
+        let (copied, stream) = replicate(&log[..first.len() + 9], &[SEGMENT]);
         assert_eq!((copied, stream.partial.len()), (first, 9));
     }
 

@@ -118,7 +118,7 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
 /// Moves the store's contents to a quarantine directory if an operator has created the resync marker (`give-way`). The
 /// store then starts empty and can resync from another broker. Returns that directory, or `None` if there is no marker.
 /// If a crash interrupts the move, the next start resumes it.
-pub(crate) fn quarantine_and_resync(
+pub(crate) fn quarantine_store_if_requested(
     options: &StoreOptions,
     disk: &dyn Disk,
     now: Millis,

@@ -166,7 +166,7 @@ impl Store {
         }
         self.writer.truncate(result.end);
         if self.shared.options.revocable_commits {
-            self.flush.revoke(result.end);
+            self.flush.lower_commit_offset(result.end);
         }
         self.flush.truncate(result.end);
         self.reput.truncate(result.end);

@@ -30,7 +30,7 @@ const HEADROOM_FILES: u64 = 2;
 /// Space that `PendingWork::MustProceed` leaves free for copying the next file forward, in percent of one log file. It
 /// is less than the headroom. Otherwise, a disk that has only the headroom left could never finish pending work and
 /// free space.
-const LAST_ROOM_PERCENT: u64 = 150;
+const MIN_FREE_PERCENT_OF_FILE: u64 = 150;
 
 /// A follower keeps only a quarter of the leader's headroom free, since it must also store the messages that its leader
 /// copies forward.
@@ -126,7 +126,7 @@ impl LogDisk {
             PendingWork::Waits => PhysicalOffset(0),
             PendingWork::Proceeds => position_leaving_free(self.headroom()),
             PendingWork::MustProceed => position_leaving_free(
-                self.headroom().min(self.space.available / 2).max(self.file_bytes * LAST_ROOM_PERCENT / 100),
+                self.headroom().min(self.space.available / 2).max(self.file_bytes * MIN_FREE_PERCENT_OF_FILE / 100),
             ),
         };
         let check_at = after((self.space.total / CHECKS_PER_DISK).max(1));

@@ -80,7 +80,7 @@ pub(crate) struct Maintenance {
     queues_on_disk: u64,
     queues_being_checkpointed: u64,
     /// Whether the warning that the disk is too small for the log file size has been logged.
-    has_warned_of_size: bool,
+    has_warned_disk_too_small: bool,
     /// Number of remaining disk usage checks that delete expired files regardless of the hour.
     manual_checks_left: u32,
     /// Whether an operator has requested removal of queue files that point only to deleted log files.
@@ -153,7 +153,7 @@ impl Maintenance {
                 .created_count()
                 .saturating_sub(shared.queues.dirty_upper_bound().unsigned_abs()),
             queues_being_checkpointed: 0,
-            has_warned_of_size: false,
+            has_warned_disk_too_small: false,
             manual_checks_left: 0,
             is_queue_cleanup_requested: false,
             checkpoint,
@@ -474,7 +474,7 @@ impl Store {
         self.shared.expiring_before.store(expiring.unwrap_or_default().0, Ordering::Relaxed);
         // Delivering pending messages makes their old records deletable. That frees space only if forced cleaning then
         // deletes their files.
-        let frees_space = disk.is_leader && retention.clean_forcibly && !decision.are_queues_full();
+        let frees_space = disk.is_leader && retention.clean_forcibly && !decision.is_queue_disk_full();
         self.set_byte_limits(disk.limits(match blocked_until {
             Some(_) if disk.is_leader && !is_copying => PendingWork::MustProceed,
             None if !frees_space => PendingWork::Waits,
@@ -503,7 +503,10 @@ impl Store {
         // therefore need protection only from forced cleaning, which deletes unexpired files.
         let delayed = report.delayed.filter(|_| decision.is_forced);
         let from = [self.maintenance.pinned_from, report.half_message, delayed].into_iter().flatten().min();
-        if from.is_some() && disk.is_too_small() && !std::mem::replace(&mut self.maintenance.has_warned_of_size, true) {
+        if from.is_some()
+            && disk.is_too_small()
+            && !std::mem::replace(&mut self.maintenance.has_warned_disk_too_small, true)
+        {
             tracing::warn!(
                 disk_bytes = disk.space.total,
                 file_bytes = disk.file_bytes,
@@ -514,7 +517,7 @@ impl Store {
         let is_low_on_space = decision.full_disk.is_some() || decision.is_forced;
         let pressure = match disk.is_leader {
             true if decision.full_disk.is_some() => DiskPressure::Full,
-            false if is_low_on_space && (disk.is_exhausted() || decision.are_queues_full()) => {
+            false if is_low_on_space && (disk.is_exhausted() || decision.is_queue_disk_full()) => {
                 DiskPressure::FollowerExhausted
             }
             false if is_low_on_space => DiskPressure::FollowerLow,

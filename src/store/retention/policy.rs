@@ -118,7 +118,7 @@ pub(crate) struct RetentionDecision {
 
 impl RetentionDecision {
     /// Returns whether the full disk is the separate disk of the consume queues.
-    pub(super) fn are_queues_full(&self) -> bool {
+    pub(super) fn is_queue_disk_full(&self) -> bool {
         self.full_disk.is_some_and(|disk| disk != LOG_DISK)
     }
 }

@@ -151,7 +151,7 @@ impl TickScan {
 impl Wheel {
     /// Returns the next batch of timers that are due at `now` or that retention needs copied forward.
     pub(super) fn next_due_batch(&mut self, now: Millis, delivery: Delivery) -> Result<Option<DueBatch>, Error> {
-        let Some(horizon) = self.horizon else { return Ok(None) };
+        let Some(indexed_until) = self.indexed_until else { return Ok(None) };
         let appends = delivery == Delivery::Append;
         let available_bytes = if appends {
             usize::try_from(self.view.bytes_available_for_pending()).unwrap_or(usize::MAX)
@@ -181,7 +181,7 @@ impl Wheel {
                 return Ok(Some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.due }));
             }
         }
-        let bursts = self.take_ticks(horizon.min(now), &mut builder)?;
+        let bursts = self.take_ticks(indexed_until.min(now), &mut builder)?;
         if let Some(before) = self.view.expiring_before().filter(|_| appends) {
             self.take_expiring(before, &mut builder)?;
         }

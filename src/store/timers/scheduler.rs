@@ -212,9 +212,9 @@ impl Store {
             Ok((status, due)) => {
                 timers.status = status;
                 // Discard a stale batch: another broker may have delivered its timers while the job ran.
-                let basis = step.view.queue_range(TIMER_PROGRESS, QueueId(0)).max;
+                let progress_topic_end = step.view.queue_range(TIMER_PROGRESS, QueueId(0)).max;
                 let is_current = |due: &DueBatch| {
-                    due.progress_topic_end == basis
+                    due.progress_topic_end == progress_topic_end
                         && timers.external.is_none()
                         && timers.delivery == Some(due.delivery)
                 };

@@ -67,7 +67,7 @@ pub(super) struct Wheel {
     /// offset.
     index_target: Option<(QueueOffset, Millis)>,
     /// The time up to which indexing is complete: all timers that were confirmed at this time are indexed.
-    pub(super) horizon: Option<Millis>,
+    pub(super) indexed_until: Option<Millis>,
     /// The progress recorded in the commit log. `next_progress` is the queue offset of the first unread progress
     /// record.
     logged: TimerProgress,
@@ -129,7 +129,7 @@ impl Wheel {
             indexed: QueueOffset(checkpoint.java.queue_offset),
             newest: Default::default(),
             index_target: None,
-            horizon: None,
+            indexed_until: None,
             logged: TimerProgress::default(),
             next_progress: QueueOffset(0),
             open_batch: None,
@@ -173,7 +173,7 @@ impl Wheel {
         }
         self.index(now)?;
         Ok(self.sweep(now)?
-            || !self.awaits_confirmation() && (self.index_target.is_some() || self.horizon != Some(now)))
+            || !self.awaits_confirmation() && (self.index_target.is_some() || self.indexed_until != Some(now)))
     }
 
     /// Returns whether only written but unconfirmed records remain to be indexed.
@@ -343,7 +343,7 @@ impl Wheel {
         }
         self.index_target = (self.indexed < end).then_some((end, time));
         if self.index_target.is_none() {
-            self.horizon = Some(time);
+            self.indexed_until = Some(time);
         }
         Ok(())
     }
@@ -439,7 +439,7 @@ impl Wheel {
 
     /// See [`View::timers_delivered_until`].
     pub(super) fn delivered_until(&self) -> Millis {
-        let Some(horizon) = self.horizon else { return Millis(0) };
+        let Some(indexed_until) = self.indexed_until else { return Millis(0) };
         let waiting = slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot());
         // Timers that a slave has left to its master count as done here, but have not been delivered.
         let left_to_master = Some(&self.checkpoint.exceptions.left_to_master)
@@ -448,7 +448,7 @@ impl Wheel {
         waiting
             .into_iter()
             .chain(left_to_master)
-            .chain(self.index_target.map(|_| horizon))
+            .chain(self.index_target.map(|_| indexed_until))
             .min()
             .unwrap_or(Millis(i64::MAX))
     }

@@ -58,7 +58,7 @@ impl Arguments {
     #[must_use]
     pub fn names_cluster(&self) -> bool {
         match &self.command {
-            Command::Load(load) => load.shared().namesrv.is_some(),
+            Command::Load(load) => load.common().namesrv.is_some(),
             Command::Colocated(_) => true,
         }
     }

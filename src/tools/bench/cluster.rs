@@ -31,7 +31,7 @@ const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// addition to those of the workers.
 pub(super) const CONTROL_CALLS_MAX: usize = 256;
 /// Time limit for unregistering. A broker that misses the request detects by itself that the clients are gone.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between heartbeats (Java: `heartbeatBrokerInterval`).
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -264,7 +264,7 @@ impl Cluster {
     }
 
     /// Sends a heartbeat from every client to every broker, and repeats it every 30 s until the tasks are cancelled.
-    pub(super) async fn keep_alive(&self, targets: &[TargetQueue], role: &Role) -> Result<(), Error> {
+    pub(super) async fn start_heartbeats(&self, targets: &[TargetQueue], role: &Role) -> Result<(), Error> {
         let addresses = addresses(targets);
         for (index, client) in self.clients.iter().enumerate() {
             let heartbeat = heartbeat(role, index);
@@ -298,8 +298,8 @@ impl Cluster {
     }
 
     /// Unregisters the clients. The wait is limited so that a dead or stalled broker does not hold up the results.
-    pub(super) async fn leave(&self, targets: &[TargetQueue], role: &Role) {
-        if tokio::time::timeout(LEAVE_TIMEOUT, self.unregister(targets, role)).await.is_err() {
+    pub(super) async fn unregister_with_timeout(&self, targets: &[TargetQueue], role: &Role) {
+        if tokio::time::timeout(UNREGISTER_TIMEOUT, self.unregister(targets, role)).await.is_err() {
             tracing::debug!("timed out unregistering the clients from the brokers");
         }
     }

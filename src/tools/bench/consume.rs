@@ -54,7 +54,7 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
     let targets = cluster.targets(shared, &[shared.topic.as_str().into()], Access::Read).await?;
     let role =
         Role::Consumer { run_id: env.entropy.next_u64(), group: arguments.group.clone(), topic: shared.topic.clone() };
-    cluster.keep_alive(&targets, &role).await?;
+    cluster.start_heartbeats(&targets, &role).await?;
     let brokers = cluster::by_broker(&targets);
     let recorders = Arc::new(Recorders::new(brokers.len(), cluster.clients.len()));
     let completion = Arc::new(Completion::new(targets.len()));

@@ -36,7 +36,7 @@ pub(super) struct RunningLoad {
 }
 
 impl Workload {
-    pub(super) fn shared(&self) -> &CommonArguments {
+    pub(super) fn common(&self) -> &CommonArguments {
         match self {
             Workload::Send(send) => &send.shared,
             Workload::Consume(consume) => &consume.shared,
@@ -68,7 +68,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
         Command::Load(load) => load,
         Command::Colocated(arguments) => return runtime.block_on(colocated::run(arguments, &env)),
     };
-    let shared = load.shared();
+    let shared = load.common();
     let report = runtime.block_on(measure(load, &env, true))?;
     print(&report::table(&report));
     if let Some(path) = &shared.json {
@@ -85,7 +85,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
 
 /// Performs one run and returns its report.
 pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool) -> Result<Report, Error> {
-    let (shared, settings) = (workload.shared(), workload.settings()?);
+    let (shared, settings) = (workload.common(), workload.settings()?);
     let pids = shared.server_pids();
     // Check the process IDs before the load starts, so that a wrong ID does not waste a whole run.
     Servers::find(&pids)?;
@@ -161,7 +161,7 @@ impl RunningLoad {
     async fn end(self) -> Vec<TargetQueue> {
         self.cluster.workers.cancel();
         self.cluster.workers.ended().await;
-        self.cluster.leave(&self.targets, &self.role).await;
+        self.cluster.unregister_with_timeout(&self.targets, &self.role).await;
         self.cluster.close().await;
         self.targets
     }

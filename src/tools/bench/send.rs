@@ -68,7 +68,7 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     let completion = Arc::new(Completion::new(arguments.workers(brokers.len())?));
     let run_id = env.entropy.next_u64();
     let role = Role::Producer { run_id, group: "bench-producer".into() };
-    cluster.keep_alive(&targets, &role).await?;
+    cluster.start_heartbeats(&targets, &role).await?;
     let recorders = Arc::new(Recorders::new(brokers.len(), cluster.clients.len()));
     let (oneway, count) = (arguments.mode == Mode::Oneway, brokers.len());
     let stored = if oneway { Some(StoredCount::before(&cluster, &brokers).await?) } else { None };

@@ -13,7 +13,7 @@ struct Process {
     pid: u32,
     /// The latest sample. Only the CPU time is kept after the process exits.
     usage: Usage,
-    ended: bool,
+    has_exited: bool,
 }
 
 /// Total resource usage of the server processes.
@@ -31,7 +31,7 @@ impl Servers {
     pub(super) fn find(pids: &[u32]) -> Result<Servers, Error> {
         let find = |pid: &u32| match Usage::from_pid(*pid) {
             Ok(_) if Usage::has_exited(*pid) => Err(ended(*pid)),
-            Ok(usage) => Ok(Process { pid: *pid, usage, ended: false }),
+            Ok(usage) => Ok(Process { pid: *pid, usage, has_exited: false }),
             Err(source) => Err(Error::Server { pid: *pid, source }),
         };
         pids.iter().map(find).collect::<Result<_, _>>().map(Servers)
@@ -50,20 +50,20 @@ impl Servers {
     /// Takes a sample that also includes PSS, which is slower to read.
     pub(super) fn resource_usage(&mut self) -> ResourceUsage {
         let usage = self.sample();
-        let running = self.0.iter().filter(|process| !process.ended);
+        let running = self.0.iter().filter(|process| !process.has_exited);
         let pss = running.map(|process| Usage::proportional_bytes(process.pid).ok()).sum::<Option<u64>>();
-        let ended = self.0.iter().filter(|process| process.ended).map(|process| process.pid).collect();
+        let ended = self.0.iter().filter(|process| process.has_exited).map(|process| process.pid).collect();
         ResourceUsage { usage, pss_bytes: pss, ended }
     }
 }
 
 impl Process {
     fn sample(&mut self) -> Usage {
-        let sampled = if self.ended { None } else { Usage::from_pid(self.pid).ok() };
+        let sampled = if self.has_exited { None } else { Usage::from_pid(self.pid).ok() };
         let cpu = sampled.map_or(Duration::ZERO, |usage| usage.cpu).max(self.usage.cpu);
-        self.ended = sampled.is_none() || Usage::has_exited(self.pid);
+        self.has_exited = sampled.is_none() || Usage::has_exited(self.pid);
         self.usage = match sampled {
-            Some(usage) if !self.ended => usage,
+            Some(usage) if !self.has_exited => usage,
             _ => Usage { cpu, ..Usage::default() },
         };
         self.usage

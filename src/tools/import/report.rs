@@ -94,7 +94,7 @@ pub(super) struct ImportSummary<'a> {
 /// Formats the final summary and the operator's next steps.
 pub(super) fn summary(outcome: &ImportSummary<'_>) -> String {
     let stats = outcome.stats;
-    let (topics, queues) = stats.queues();
+    let (topics, queues) = stats.topic_and_queue_counts();
     let mut text = format!("imported       {}\ninto           {}\n", outcome.from.display(), outcome.to.display());
     let _ = writeln!(text, "messages       {} of {topics} topics in {queues} queues", stats.messages);
     let _ = writeln!(text, "bytes          {}, the log goes from {} to {}", stats.bytes, outcome.log.0, outcome.log.1);

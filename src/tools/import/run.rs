@@ -31,7 +31,7 @@ pub struct ImportContext<'a> {
     /// The file system of the source and the target.
     pub disk: Arc<dyn Disk>,
     /// The host environment used to load the configuration.
-    pub outside: &'a HostEnv,
+    pub host_env: &'a HostEnv,
     /// The current time. It is used only to count pending timers for the summary and to name the index file.
     pub now: Millis,
     /// Receives progress lines for the operator.
@@ -43,7 +43,7 @@ pub struct ImportContext<'a> {
 /// # Errors
 /// Returns an [`ImportError`] if the import fails. The source is then unchanged and the target has not been created.
 pub fn run(arguments: &Arguments, context: &mut ImportContext<'_>) -> Result<String, ImportError> {
-    let current_dir = context.outside.current_dir.clone();
+    let current_dir = context.host_env.current_dir.clone();
     let locations = arguments.from.iter().map(|given| SourceLocation::parse(given, &current_dir));
     let locations = locations.collect::<Result<Vec<SourceLocation>, ImportError>>()?;
     for (index, location) in locations.iter().enumerate() {
@@ -105,12 +105,12 @@ impl Import<'_> {
         self.check_preceding_log()?;
         let topics = read_topic_names(context.disk.as_ref(), &source.root.join("config"))?;
         let settings = self.settings(context)?;
-        let files = source.entries.len() + source.preceding_log.len();
-        let bytes = source.entries.file_bytes().unsigned_abs();
+        let files = source.dledger_log.len() + source.preceding_log.len();
+        let bytes = source.dledger_log.file_bytes().unsigned_abs();
         self.target.create_dirs(bytes.saturating_mul(files as u64 - 1))?;
         let config_files = self.copy_config(context.disk.as_ref())?;
         let mut copier = Copier::new(source, context, &self.target.commit_log());
-        copier.copy_commit_log(source)?;
+        copier.copy_preceding_log(source)?;
         let end = copier.copy_entries(source)?;
         if end != source.end {
             self.check_end(&end)?;
@@ -131,7 +131,7 @@ impl Import<'_> {
             missing_half_messages: relocator.missing_half_messages(),
             unknown_topics: &unknown_topics(&stats, &topics),
             config_files,
-            truncated: self.is_truncated(&end)?,
+            truncated: self.discards_entries_after(&end)?,
             broker_toml: &settings.lines,
             has_conf: self.arguments.conf.is_some(),
         };
@@ -139,10 +139,10 @@ impl Import<'_> {
     }
 
     fn settings(&self, context: &mut ImportContext<'_>) -> Result<Settings, ImportError> {
-        let conf = self.arguments.conf.as_ref().map(|conf| context.outside.current_dir.join(conf));
+        let conf = self.arguments.conf.as_ref().map(|conf| context.host_env.current_dir.join(conf));
         let given =
             SettingsInput { conf: conf.as_deref(), delay_levels: self.arguments.delay_levels.as_deref(), to: self.to };
-        let settings = settings::settings(&given, self.source, context.disk.as_ref(), context.outside)?;
+        let settings = settings::settings(&given, self.source, context.disk.as_ref(), context.host_env)?;
         for warning in &settings.warnings.0 {
             (context.log)(&format!("warning: {warning}"));
         }
@@ -150,10 +150,10 @@ impl Import<'_> {
     }
 
     /// Returns whether `--cut-damaged` discards entries that follow `end`.
-    fn is_truncated(&self, end: &ScanEnd) -> Result<bool, ImportError> {
+    fn discards_entries_after(&self, end: &ScanEnd) -> Result<bool, ImportError> {
         Ok(self.arguments.cut_damaged
             && !self.source.stopped_at(end)
-            && scan::find_entry_after(&self.source.entries, end)?.is_some())
+            && scan::find_entry_after(&self.source.dledger_log, end)?.is_some())
     }
 
     /// Fails if entries follow `end`, because the scan then stopped at corruption rather than at the end of the log.
@@ -161,7 +161,7 @@ impl Import<'_> {
         if self.arguments.cut_damaged || self.source.stopped_at(end) {
             return Ok(());
         }
-        let entries = &self.source.entries;
+        let entries = &self.source.dledger_log;
         match scan::find_entry_after(entries, end)? {
             None => Ok(()),
             Some(next_entry) => Err(ImportError::Corrupt {
@@ -192,7 +192,7 @@ impl Import<'_> {
     /// Checks that the preceding ordinary commit log, if any, ends where the DLedger log starts and has the same file
     /// size.
     fn check_preceding_log(&self) -> Result<(), ImportError> {
-        let (before, entries) = (&self.source.preceding_log, &self.source.entries);
+        let (before, entries) = (&self.source.preceding_log, &self.source.dledger_log);
         if before.is_empty() || before.end() == entries.start() && before.file_bytes() == entries.file_bytes() {
             return Ok(());
         }
@@ -249,7 +249,7 @@ impl Import<'_> {
 
 /// Returns the start offset of a source's log, including any preceding ordinary commit log.
 fn log_start(source: &Source) -> PhysicalOffset {
-    if source.preceding_log.is_empty() { source.entries.start() } else { source.preceding_log.start() }
+    if source.preceding_log.is_empty() { source.dledger_log.start() } else { source.preceding_log.start() }
 }
 
 /// Returns the topic names in topics.json. If the file cannot be parsed, the list is empty and the broker reports the
@@ -283,26 +283,26 @@ struct Copier<'a> {
     now: Millis,
     log: &'a mut dyn FnMut(&str),
     /// Start and end offsets of the source log.
-    span: (PhysicalOffset, PhysicalOffset),
+    source_range: (PhysicalOffset, PhysicalOffset),
     last_reported: PhysicalOffset,
 }
 
 impl<'a> Copier<'a> {
     fn new<'m: 'a>(source: &Source, context: &'a mut ImportContext<'m>, dir: &Path) -> Copier<'a> {
-        let (start, segment) = (log_start(source), source.entries.file_bytes());
+        let (start, segment) = (log_start(source), source.dledger_log.file_bytes());
         Copier {
             relocator: Relocator::new(start, segment),
             stats: ImportStats::default(),
             output: CommitLogWriter::new(&context.disk, dir, start, segment),
             now: context.now,
             log: &mut *context.log,
-            span: (start, source.end.at),
+            source_range: (start, source.end.at),
             last_reported: start,
         }
     }
 
     /// Copies the preceding ordinary commit log unchanged.
-    fn copy_commit_log(&mut self, source: &Source) -> Result<(), ImportError> {
+    fn copy_preceding_log(&mut self, source: &Source) -> Result<(), ImportError> {
         let files = &source.preceding_log;
         let mut reader = files.reader(files.start());
         while !reader.is_at_end() {
@@ -335,7 +335,7 @@ impl<'a> Copier<'a> {
 
     /// Copies the messages of the DLedger entries to their new positions.
     fn copy_entries(&mut self, source: &Source) -> Result<ScanEnd, ImportError> {
-        let files = &source.entries;
+        let files = &source.dledger_log;
         scan::scan_entries(files, files.start(), &mut |entry, at| self.copy_entry(entry, at))
     }
 
@@ -364,7 +364,7 @@ impl<'a> Copier<'a> {
     fn log(&mut self, at: PhysicalOffset) {
         if at - self.last_reported >= PROGRESS_INTERVAL_BYTES {
             self.last_reported = at;
-            let (done, all) = (at - self.span.0, self.span.1 - self.span.0);
+            let (done, all) = (at - self.source_range.0, self.source_range.1 - self.source_range.0);
             (self.log)(&format!("log: {done} of {all} bytes, {} messages", self.stats.messages));
         }
     }

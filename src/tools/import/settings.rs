@@ -34,7 +34,7 @@ pub(super) fn settings(
     input: &SettingsInput<'_>,
     source: &Source,
     disk: &dyn Disk,
-    outside: &HostEnv,
+    host_env: &HostEnv,
 ) -> Result<Settings, ImportError> {
     let text = |value: &str| toml::Value::from(value).to_string();
     let path = |path: &Path| text(&path.display().to_string());
@@ -47,7 +47,7 @@ pub(super) fn settings(
         lines.push(format!("brokerName = {}", text(PLACEHOLDER_BROKER_NAME)));
     }
     lines.push(format!("storePathRootDir = {}", path(input.to)));
-    lines.push(format!("mappedFileSizeCommitLog = {}", source.entries.file_bytes()));
+    lines.push(format!("mappedFileSizeCommitLog = {}", source.dledger_log.file_bytes()));
     if let Some(bytes) = queue_file_bytes(disk, &source.root)? {
         lines.push(format!("mappedFileSizeConsumeQueue = {bytes}"));
     }
@@ -56,7 +56,7 @@ pub(super) fn settings(
     }
     let lines = lines.join("\n") + "\n";
     let name = Path::new("the import's container.toml");
-    let (mut config, warnings) = Config::load(name, lines.as_bytes(), outside).map_err(ImportError::Settings)?;
+    let (mut config, warnings) = Config::load(name, lines.as_bytes(), host_env).map_err(ImportError::Settings)?;
     let broker = config.brokers.remove(0);
     Ok(Settings { lines, broker, warnings })
 }

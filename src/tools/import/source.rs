@@ -55,7 +55,7 @@ pub(super) struct Source {
     /// The ordinary commit log from before the broker used DLedger. It is usually empty.
     pub(super) preceding_log: LogFiles,
     /// DLedger's log.
-    pub(super) entries: LogFiles,
+    pub(super) dledger_log: LogFiles,
     /// The end of the DLedger log, determined from the newest files only.
     pub(super) end: ScanEnd,
     /// The member's `currTerm`; `None` if the file is missing.
@@ -107,7 +107,7 @@ impl Source {
             commit_log,
             crashed,
             preceding_log,
-            entries,
+            dledger_log: entries,
             root,
             _lock: lock,
         })

@@ -58,7 +58,7 @@ impl ImportStats {
     }
 
     /// Returns the number of topics and the number of queues.
-    pub(super) fn queues(&self) -> (usize, usize) {
+    pub(super) fn topic_and_queue_counts(&self) -> (usize, usize) {
         (self.topics.len(), self.topics.values().map(HashMap::len).sum())
     }
 
@@ -87,7 +87,7 @@ mod tests {
         let messages: Vec<Message<'_>> =
             offsets.iter().map(|offset| Message { queue_offset: *offset, ..Message::default() }).collect();
         let stats = stats_of(&messages);
-        assert_eq!((stats.messages, stats.queues()), (offsets.len() as u64, (1, 1)));
+        assert_eq!((stats.messages, stats.topic_and_queue_counts()), (offsets.len() as u64, (1, 1)));
         (stats.missing_offsets, stats.offset_restarts)
     }
 
@@ -108,7 +108,7 @@ mod tests {
             timer("TIMER_OUT_MS\u{1}1001\u{2}"),
             timer("TIMER_OUT_MS\u{1}999\u{2}"),
         ]);
-        assert_eq!((stats.messages, stats.pending_timers, stats.queues()), (4, 1, (2, 2)));
+        assert_eq!((stats.messages, stats.pending_timers, stats.topic_and_queue_counts()), (4, 1, (2, 2)));
         assert_eq!(stats.store_time_range, Some((Millis(2), Millis(2))));
     }
 }

@@ -26,7 +26,7 @@ use crate::store::record::{self, RecordParseResult};
 const FILE_BYTES: usize = 4096;
 
 /// Returns a host environment with real files and fixed values for everything else.
-fn outside() -> HostEnv {
+fn host_env() -> HostEnv {
     HostEnv {
         read: Box::new(|path| SystemDisk.read(path)),
         var: Box::new(|_| None),
@@ -61,7 +61,7 @@ impl Member {
 
     /// Starts the log at the given position, index and queue offset, as if earlier data had been deleted or were an
     /// ordinary commit log.
-    fn starting(self, start: usize, index: i64, queue_offset: i64) -> Member {
+    fn starting_at(self, start: usize, index: i64, queue_offset: i64) -> Member {
         Member { start, id: EntryId { index, ..self.id }, queue_offset, ..self }
     }
 
@@ -121,7 +121,7 @@ impl Member {
         self
     }
 
-    fn written(self) -> Member {
+    fn write_files(self) -> Member {
         let dir = self.root.join("dledger-n0/data");
         write(&dir, self.start, &self.data);
         self
@@ -148,26 +148,26 @@ fn import(members: &[&Member], to: &Path, cut_damaged: bool) -> Result<String, I
 
 fn import_from(from: Vec<String>, to: &Path, cut_damaged: bool) -> Result<String, ImportError> {
     let arguments = Arguments { from, to: to.to_owned(), conf: None, delay_levels: None, cut_damaged };
-    let outside = outside();
-    let mut machine = ImportContext {
+    let host_env = host_env();
+    let mut context = ImportContext {
         disk: Arc::new(SystemDisk),
-        outside: &outside,
+        host_env: &host_env,
         now: Millis(1_700_000_000_000),
         log: &mut |_| {},
     };
-    run(&arguments, &mut machine)
+    run(&arguments, &mut context)
 }
 
 /// Asserts that the new store at `to` contains exactly one queue. `log_start` is the offset at which its commit log
 /// starts, and `expected` lists its messages as (queue offset, body length).
-fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
+fn check(to: &Path, log_start: usize, expected: &[(i64, usize)]) {
     let mut names: Vec<PathBuf> =
         fs::read_dir(to.join("commitlog")).unwrap().map(|entry| entry.unwrap().path()).collect();
     names.sort();
     let log: Vec<u8> = names.iter().flat_map(|path| fs::read(path).unwrap()).collect();
     let (mut at, mut found) = (0, Vec::new());
     while at < log.len() {
-        match record::parse_at(&log[at..], PhysicalOffset((begin + at) as i64), BodyCrc::Check) {
+        match record::parse_at(&log[at..], PhysicalOffset((log_start + at) as i64), BodyCrc::Check) {
             RecordParseResult::Record(record) => {
                 found.push((record.queue_offset.0, record.body.len()));
                 at += record.bytes.len();
@@ -183,7 +183,7 @@ fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
         "[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"{}\"\nmappedFileSizeCommitLog = {FILE_BYTES}\n",
         to.display()
     );
-    let (config, _) = Config::load(Path::new("test"), lines.as_bytes(), &outside()).unwrap();
+    let (config, _) = Config::load(Path::new("test"), lines.as_bytes(), &host_env()).unwrap();
     let broker = config.brokers.into_iter().next().unwrap();
     let options = Options::new(broker.store, broker.delay_levels);
     let store = Store::open(options, Arc::new(SystemDisk), Now::default(), &Progress::default()).unwrap();
@@ -198,7 +198,7 @@ fn imports_several_files_with_blanks_and_internal_entries() {
     let to = directory.path().join("to");
     let bodies = [40, 2400, 40, 3280, 1, 3800, 0, 1200, 1200];
     let member = Member::new(directory.path(), "a").messages(&bodies[..4]).internal_entry(2).internal_entry(3);
-    let member = member.messages(&bodies[4..]).checkpoint(10, 10, false).written();
+    let member = member.messages(&bodies[4..]).checkpoint(10, 10, false).write_files();
     let summary = member.import(&to).unwrap();
     assert!(summary.contains("2 internal DLedger entries"), "{summary}");
     let expected: Vec<(i64, usize)> = (0..).zip(bodies).collect();
@@ -209,8 +209,8 @@ fn imports_several_files_with_blanks_and_internal_entries() {
 fn imports_a_log_whose_oldest_files_were_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let member = Member::new(directory.path(), "a").starting(3 * FILE_BYTES, 90, 17).messages(&[2000, 2000, 2000]);
-    member.checkpoint(92, 92, true).written().import(&to).unwrap();
+    let member = Member::new(directory.path(), "a").starting_at(3 * FILE_BYTES, 90, 17).messages(&[2000, 2000, 2000]);
+    member.checkpoint(92, 92, true).write_files().import(&to).unwrap();
     check(&to, 3 * FILE_BYTES, &[(17, 2000), (18, 2000), (19, 2000)]);
 }
 
@@ -218,7 +218,7 @@ fn imports_a_log_whose_oldest_files_were_deleted() {
 fn imports_data_files_from_other_directories() {
     let directory = tempfile::tempdir().unwrap();
     let (to, disks) = (directory.path().join("to"), ["one", "two"].map(|name| directory.path().join(name)));
-    let member = Member::new(directory.path(), "a").messages(&[3000, 3000, 3000]).written();
+    let member = Member::new(directory.path(), "a").messages(&[3000, 3000, 3000]).write_files();
     let data = member.root.join("dledger-n0/data");
     for (number, disk) in [0, 1, 0].into_iter().enumerate() {
         let name = offset_name((number * FILE_BYTES) as i64);
@@ -236,7 +236,8 @@ fn imports_data_files_from_other_directories() {
 fn imports_a_commit_log_that_precedes_the_dledger_log() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let member = Member::new(directory.path(), "a").starting(2 * FILE_BYTES, 0, 3).messages(&[20, 3200]).written();
+    let member =
+        Member::new(directory.path(), "a").starting_at(2 * FILE_BYTES, 0, 3).messages(&[20, 3200]).write_files();
     let mut old = Vec::new();
     for number in 0..3i64 {
         let body = vec![b'o'; 1600];
@@ -273,7 +274,7 @@ fn a_torn_tail_is_skipped() {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
         let member = Member::new(directory.path(), "a").messages(&[100, 100, 3800]).checkpoint(1, 1, false);
-        let summary = tear(member, at).written().import(&to).unwrap();
+        let summary = tear(member, at).write_files().import(&to).unwrap();
         assert!(summary.contains("is not a complete entry and was skipped"), "{name}: {summary}");
         check(&to, 0, &[(0, 100), (1, 100)]);
     }
@@ -287,7 +288,7 @@ fn corruption_before_later_entries_fails_unless_truncation_is_requested() {
         let to = directory.path().join("to");
         let member = Member::new(directory.path(), "a").messages(&[850; 11]).checkpoint(10, 10, false);
         let (bad, next) = (member.entries[entry] as i64, member.entries[entry + 1] as i64);
-        let member = member.corrupt(entry, at, with).written();
+        let member = member.corrupt(entry, at, with).write_files();
         match member.import(&to) {
             Err(ImportError::Corrupt { at, next_entry: behind, corruption, .. }) => {
                 assert_eq!((at.0, behind.0, corruption == EntryCorruption::Hole), (bad, next, hole));
@@ -313,7 +314,7 @@ fn stale_entries_of_an_old_leader_are_ignored_after_a_graceful_shutdown() {
         let mut member = Member::new(directory.path(), "a").messages(&[100, 100]);
         // Append stale entries of an earlier term after the last committed entry.
         member.id = EntryId { term: 1, index: 7 };
-        let member = member.messages(&[100, 100]).checkpoint(1, 1, stopped).written();
+        let member = member.messages(&[100, 100]).checkpoint(1, 1, stopped).write_files();
         let imported = member.import(&to);
         if imported.is_ok() {
             check(&to, 0, &[(0, 100), (1, 100)]);
@@ -328,16 +329,16 @@ fn stale_entries_of_an_old_leader_are_ignored_after_a_graceful_shutdown() {
 fn the_member_with_the_newest_log_is_imported() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let behind = Member::new(directory.path(), "a").messages(&[1, 2]).checkpoint(1, 1, true).written();
-    let newest = Member::new(directory.path(), "b").messages(&[1, 2, 3]).checkpoint(1, 2, true).written();
+    let behind = Member::new(directory.path(), "a").messages(&[1, 2]).checkpoint(1, 1, true).write_files();
+    let newest = Member::new(directory.path(), "b").messages(&[1, 2, 3]).checkpoint(1, 2, true).write_files();
     let summary = import(&[&behind, &newest], &to, false).unwrap();
     assert!(summary.contains("1 entries are newer"), "{summary}");
     check(&to, 0, &[(0, 1), (1, 2), (2, 3)]);
-    let leader = Member::new(directory.path(), "d").messages(&[1, 2, 4]).checkpoint(1, 2, true).written();
+    let leader = Member::new(directory.path(), "d").messages(&[1, 2, 4]).checkpoint(1, 2, true).write_files();
     fs::write(leader.root.join("dledger-n0/currterm"), "currTerm=2\nvoteLeader=n0\n").unwrap();
     import(&[&newest, &leader], &directory.path().join("led"), false).unwrap();
     check(&directory.path().join("led"), 0, &[(0, 1), (1, 2), (2, 4)]);
-    let lost = Member::new(directory.path(), "c").messages(&[1]).checkpoint(2, 2, false).written();
+    let lost = Member::new(directory.path(), "c").messages(&[1]).checkpoint(2, 2, false).write_files();
     let alone = lost.import(&directory.path().join("alone"));
     assert!(matches!(alone, Err(ImportError::CommittedEntriesMissing { last: 0, committed: 2, .. })), "{alone:?}");
 }
@@ -346,7 +347,7 @@ fn the_member_with_the_newest_log_is_imported() {
 fn invalid_input_is_rejected_and_leaves_no_files() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let member = Member::new(directory.path(), "a").messages(&[1]).checkpoint(0, 0, true).written();
+    let member = Member::new(directory.path(), "a").messages(&[1]).checkpoint(0, 0, true).write_files();
     let refused = |error: Result<String, ImportError>, part: &str| {
         let text = error.unwrap_err().to_string();
         assert!(text.contains(part), "{text}");

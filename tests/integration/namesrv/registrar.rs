@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mqcontainer::broker::Members;
-use mqcontainer::container::registration::{Membership, NameServerStatus, Registrar, Registration};
+use mqcontainer::container::registration::{ActingMasterOptions, NameServerStatus, Registrar, Registration};
 use mqcontainer::namesrv::{RouteCounts, Settings};
 use mqcontainer::protocol::codes::request as code;
 use mqcontainer::protocol::ids::{BrokerId, BrokerIdentity};
@@ -21,7 +21,7 @@ fn registration(name: &str, version: i64, names: &[&str]) -> Registration {
         address: format!("{name}:1"),
         ha_address: format!("{name}:2"),
         zone: None,
-        group: None,
+        acting_master: None,
         queries_members: false,
         period: Duration::from_secs(10),
         timeout: Duration::from_secs(10),
@@ -37,7 +37,7 @@ async fn wait_for_registered(registrar: &Registrar, wanted: &[(&NameServer, usiz
             status.iter().any(|status| status.address == address && status.registered.len() == *brokers)
         })
     };
-    let waited = tokio::time::timeout(DEADLINE, registrar.status_when(all_registered)).await;
+    let waited = tokio::time::timeout(DEADLINE, registrar.wait_for_status(all_registered)).await;
     assert!(waited.is_ok(), "{:?}", registrar.status());
 }
 
@@ -92,7 +92,7 @@ async fn brokers_register_with_a_restarted_or_added_name_server() {
     wait_for_registered(&registrar, &[(&first, 1)]).await;
 
     first.stop().await;
-    let waited = registrar.status_when(|status| status.iter().all(|status| status.reachable == Some(false)));
+    let waited = registrar.wait_for_status(|status| status.iter().all(|status| status.reachable == Some(false)));
     tokio::time::timeout(DEADLINE, waited).await.unwrap();
     let restarted = harness.start_name_server(home.path(), port, Settings::default()).await;
     wait_for_registered(&registrar, &[(&restarted, 1)]).await;
@@ -132,9 +132,9 @@ async fn process_exit_removes_its_brokers_from_routes() {
 /// Builds the registration of a member of the broker group `a`. It queries the member list only once an hour, unless
 /// the test triggers a query.
 fn member(id: i64, pre_online: bool, old_name_servers: bool) -> Registration {
-    let group = Membership {
-        joining: pre_online,
-        heartbeat_every: Duration::from_secs(1),
+    let group = ActingMasterOptions {
+        is_pre_online: pre_online,
+        heartbeat_interval: Duration::from_secs(1),
         not_active_timeout: Duration::from_secs(10),
         member_period: Duration::from_secs(3_600),
         old_name_servers,
@@ -144,7 +144,7 @@ fn member(id: i64, pre_online: bool, old_name_servers: bool) -> Registration {
         identity: BrokerIdentity { id: BrokerId(id), ..identity("a") },
         id: BrokerId(id),
         address: format!("a{id}:1"),
-        group: Some(group),
+        acting_master: Some(group),
         queries_members: false,
         ..registration("a", 1, &topics)
     }
@@ -155,7 +155,7 @@ async fn wait_for_members(registrar: &Registrar, requester: &Registration, ids: 
     let expected = Members(ids.iter().map(|id| (BrokerId(*id), format!("a{id}:1"))).collect());
     let waiting = async {
         loop {
-            registrar.ask_members(&requester.identity);
+            registrar.query_members(&requester.identity);
             if known.borrow_and_update().get(&requester.identity) == Some(&expected) {
                 return;
             }

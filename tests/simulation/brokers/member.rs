@@ -313,7 +313,7 @@ impl RunningBroker {
             let replica = Replica::Broker(counted_as);
             let session_info =
                 Session { replica, remote: None, since: now.steady, start_offset: end, acknowledged: end, term: None };
-            LinkEvent::Opened { session, info: session_info, traffic: Arc::new(Traffic::default()) }
+            LinkEvent::FollowerOpened { session, info: session_info, traffic: Arc::new(Traffic::default()) }
         } else {
             LinkEvent::Reported { session, end }
         };

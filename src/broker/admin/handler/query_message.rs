@@ -74,7 +74,7 @@ pub(crate) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
     let ext = &command.ext;
     let query = match command.code {
         request::VIEW_MESSAGE_BY_ID => Query::Message { physical_offset: ViewMessageRequest::decode(ext)?.offset },
-        request::QUERY_MESSAGE => Query::Key(key_query(turn, &QueryMessageRequest::decode(ext)?)),
+        request::QUERY_MESSAGE => Query::Key(key_lookup(turn, &QueryMessageRequest::decode(ext)?)),
         request::SEARCH_OFFSET_BY_TIMESTAMP => {
             let header = SearchOffsetRequest::decode(ext)?;
             let lite =
@@ -95,7 +95,7 @@ pub(crate) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
     Ok(query)
 }
 
-fn key_query(turn: &Turn, header: &QueryMessageRequest<'_>) -> KeyLookup {
+fn key_lookup(turn: &Turn, header: &QueryMessageRequest<'_>) -> KeyLookup {
     let limit = usize::try_from(turn.config.requests.query_messages).unwrap_or(usize::MAX);
     let requested = usize::try_from(header.max_num).unwrap_or(0);
     let messages_max = if header.unique_key_query { UNIQUE_KEY_MESSAGES_MAX } else { requested };

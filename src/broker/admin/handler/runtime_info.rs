@@ -58,11 +58,11 @@ fn put_counts(stats: &Stats, turn: &Turn, table: &mut RuntimeInfoTable) {
     let (stats, now) = (&stats, turn.time.steady);
     let daily_totals = stats.daily_totals();
     let latency = stats.put_latency_last_minute();
-    table.put("msgPutTotalYesterdayMorning", daily_totals.put_yesterday);
-    table.put("msgPutTotalTodayMorning", daily_totals.put_today);
+    table.put("msgPutTotalYesterdayMorning", daily_totals.put_at_start_of_yesterday);
+    table.put("msgPutTotalTodayMorning", daily_totals.put_at_start_of_today);
     table.put("msgPutTotalTodayNow", stats.put.total());
-    table.put("msgGetTotalYesterdayMorning", daily_totals.delivered_yesterday);
-    table.put("msgGetTotalTodayMorning", daily_totals.delivered_today);
+    table.put("msgGetTotalYesterdayMorning", daily_totals.delivered_at_start_of_yesterday);
+    table.put("msgGetTotalTodayMorning", daily_totals.delivered_at_start_of_today);
     table.put("msgGetTotalTodayNow", stats.delivered.total());
     table.put("putTps", format_rates(stats.rates(now, |totals: &Totals| totals.put)));
     table.put("getFoundTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found)));

@@ -249,7 +249,7 @@ fn add_progress(
 ) {
     for queue_id in 0..queues {
         let committed = consumption.offsets.get(topic, group, QueueId(queue_id)).unwrap_or_default();
-        let pulled = consumption.offsets.pull_position(topic, group, QueueId(queue_id)).unwrap_or_default();
+        let pulled = consumption.offsets.pull_offset(topic, group, QueueId(queue_id)).unwrap_or_default();
         let offsets = OffsetWrapper {
             broker_offset: turn.view.queue_range(topic, QueueId(queue_id)).max.0,
             consumer_offset: committed.0,

@@ -42,15 +42,16 @@ pub(crate) fn heartbeat(
         remote: client.remote,
         last_heartbeat: turn.time,
     };
-    let mut outdated = heartbeat_data.heartbeat_fingerprint == 0;
+    let mut subscriptions_changed = heartbeat_data.heartbeat_fingerprint == 0;
     for data in &heartbeat_data.consumer_data_set {
-        outdated |= register_consumer(catalogue, clients, turn, client, &heartbeat_data, data, &member, actions);
+        subscriptions_changed |=
+            register_consumer(catalogue, clients, turn, client, &heartbeat_data, data, &member, actions);
     }
     for data in &heartbeat_data.producer_data_set {
         clients.producers.register(&data.group_name, client.connection, member.clone());
     }
     let mut response = ok();
-    HeartbeatResponse { supports_v2: true, subscriptions_changed: outdated }.encode(&mut response.ext);
+    HeartbeatResponse { supports_v2: true, subscriptions_changed }.encode(&mut response.ext);
     Ok(response)
 }
 
@@ -82,9 +83,10 @@ fn register_consumer(
         fingerprint: heartbeat_data.heartbeat_fingerprint,
         without_subscriptions: heartbeat_data.without_sub && heartbeat_data.heartbeat_fingerprint != 0,
     };
-    let (changed, outdated) = clients.consumers.register(&group, &group_heartbeat, client.connection, member.clone());
+    let (changed, subscriptions_changed) =
+        clients.consumers.register(&group, &group_heartbeat, client.connection, member.clone());
     notify_consumer_ids_changed(catalogue, turn, &changed, actions);
-    outdated
+    subscriptions_changed
 }
 
 /// Handles UNREGISTER_CLIENT: removes the client from the named producer and consumer groups.

@@ -9,7 +9,7 @@ pub struct EscapeRequest {
     /// The message as this broker would have stored it.
     pub message: NewMessage,
     /// The topic's number of write queues on this broker, in case the other master has to create the topic.
-    pub queues: i32,
+    pub write_queues: i32,
     /// Receives `Ok` once a master has stored the message, or the reason why none did. A dropped sender counts as an
     /// error.
     pub done: oneshot::Sender<Result<(), String>>,

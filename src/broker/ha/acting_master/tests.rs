@@ -8,7 +8,7 @@ use crate::broker::engine::action::{Action, AfterCall, AfterEscape};
 use crate::broker::engine::event::Event;
 use crate::broker::ha::acting_master::handler::may_truncate;
 use crate::broker::ha::member_group::{Members, Presence};
-use crate::broker::testing::{Bench, START, client, command, shown};
+use crate::broker::testing::{START, TestBroker, client, command, response_parts};
 use crate::protocol::codes::request::*;
 use crate::protocol::codes::{own, response};
 use crate::protocol::command::Command;
@@ -22,15 +22,15 @@ use crate::store::NewMessage;
 
 const GROUP: &str = "enableSlaveActingMaster = true\ntotalReplicas = 3\nslaveReadEnable = true\n";
 
-fn slave(extra_config: &str) -> Bench {
-    let mut bench = Bench::with(&format!("brokerRole = \"SLAVE\"\nbrokerId = 2\n{GROUP}{extra_config}"));
-    bench.outside.clear();
-    bench
+fn slave(extra_config: &str) -> TestBroker {
+    let mut broker = TestBroker::with_config(&format!("brokerRole = \"SLAVE\"\nbrokerId = 2\n{GROUP}{extra_config}"));
+    broker.recorded_actions.clear();
+    broker
 }
 
-fn report_members(bench: &mut Bench, ids: &[i64]) {
+fn report_members(broker: &mut TestBroker, ids: &[i64]) {
     let members = ids.iter().map(|id| (BrokerId(*id), format!("10.0.0.{id}:10911"))).collect();
-    bench.event(Event::MembersUpdated(Members(members)));
+    broker.handle_event(Event::MembersUpdated(Members(members)));
 }
 
 /// Drains the broker's outgoing actions as short descriptions. Pre-online status updates, epoch saves and registrations
@@ -40,7 +40,7 @@ fn report_members(bench: &mut Bench, ids: &[i64]) {
 /// - `follow ADDRESS HA_ADDRESS`: the broker replicates from there. `follow None None` stops replication.
 /// - `escape t 3 of 1 x0 ...`: a message for queue 3 of topic `t` is forwarded to another master. The topic has 1 write
 ///   queue, the message was reconsumed 0 times, and its properties follow.
-fn take_actions(bench: &mut Bench) -> Vec<String> {
+fn take_actions(broker: &mut TestBroker) -> Vec<String> {
     let describe = |action: Action| match action {
         Action::SetPresence(Presence::Online) => Some("online".to_owned()),
         Action::SetPresence(Presence::PreOnline { .. }) | Action::SaveEpochs { .. } | Action::RegisterTopics => None,
@@ -55,17 +55,17 @@ fn take_actions(bench: &mut Bench) -> Vec<String> {
         }
         action => Some(format!("{action:?}")),
     };
-    bench.outside.drain(..).filter_map(describe).collect()
+    broker.recorded_actions.drain(..).filter_map(describe).collect()
 }
 
 /// Replicates a message that the master stored in the queue of delay level 1.
-fn replicate_delayed(bench: &mut Bench, name: &str) {
+fn replicate_delayed(broker: &mut TestBroker, name: &str) {
     let properties = format!("DELAY\u{1}1\u{2}KEYS\u{1}{name}\u{2}REAL_TOPIC\u{1}t\u{2}REAL_QID\u{1}3\u{2}");
-    let message = message(bench, "SCHEDULE_TOPIC_XXXX", properties);
-    bench.copied(message);
+    let message = message(broker, "SCHEDULE_TOPIC_XXXX", properties);
+    broker.append_as_replicated(message);
 }
 
-fn message(bench: &Bench, topic: &str, properties: String) -> NewMessage {
+fn message(broker: &TestBroker, topic: &str, properties: String) -> NewMessage {
     NewMessage {
         topic: topic.into(),
         queue: QueueId(0),
@@ -73,7 +73,7 @@ fn message(bench: &Bench, topic: &str, properties: String) -> NewMessage {
         sys_flag: 0,
         born: START,
         born_host: client(1).remote,
-        store_host: bench.machine.core.turn.store_host(),
+        store_host: broker.machine.core.turn.store_host(),
         reconsume_times: 0,
         prepared_transaction_offset: PhysicalOffset(0),
         properties: properties.into(),
@@ -82,7 +82,7 @@ fn message(bench: &Bench, topic: &str, properties: String) -> NewMessage {
 }
 
 /// Opens a replication link from a slave to this master.
-fn connect_slave(bench: &mut Bench, slave: i64) {
+fn connect_slave(broker: &mut TestBroker, slave: i64) {
     let info = Session {
         replica: Replica::Broker(BrokerId(slave)),
         remote: None,
@@ -92,28 +92,28 @@ fn connect_slave(bench: &mut Bench, slave: i64) {
         term: None,
     };
     let session = SessionId(slave.unsigned_abs());
-    bench.event(Event::Replication(LinkEvent::Opened { session, info, traffic: Arc::default() }));
+    broker.handle_event(Event::Replication(LinkEvent::FollowerOpened { session, info, traffic: Arc::default() }));
 }
 
 /// Completes the escape (the forwarding of a message to another master) identified by `then` with the given result.
-fn finish_escape(bench: &mut Bench, then: AfterEscape, result: Result<(), &str>) {
-    bench.event(Event::Escaped { then, result: result.map_err(str::to_owned) });
+fn finish_escape(broker: &mut TestBroker, then: AfterEscape, result: Result<(), &str>) {
+    broker.handle_event(Event::Escaped { then, result: result.map_err(str::to_owned) });
 }
 
 /// Returns the request codes that a broker rejects with a remark containing `reason`, regardless of other errors in the
 /// request.
 fn rejected_codes(config: &str, reason: &str) -> Vec<i32> {
-    let mut bench = Bench::with(config);
+    let mut broker = TestBroker::with_config(config);
     let mut is_rejected = |code: &i32| {
-        let id = bench.send(command(*code, &[], ""));
-        bench.answer(id).is_some_and(|response| shown(&response).1.contains(reason))
+        let id = broker.send(command(*code, &[], ""));
+        broker.take_response(id).is_some_and(|response| response_parts(&response).1.contains(reason))
     };
     (0..1_000_000).filter(|code| Port::Broker.policy(*code).is_some() && is_rejected(code)).collect()
 }
 
 #[test]
 fn slaves_and_pre_online_brokers_reject_requests_they_cannot_serve() {
-    let tables = [17, 18, 200, 207, 215, 225, 316, 353, 401];
+    let metadata_writes = [17, 18, 200, 207, 215, 225, 316, 353, 401];
     let slave = "brokerRole = \"SLAVE\"\nbrokerId = 2\n";
     let all = |lists: &[&[i32]]| {
         let mut all = lists.concat();
@@ -127,7 +127,7 @@ fn slaves_and_pre_online_brokers_reject_requests_they_cannot_serve() {
         rejected_codes(&format!("{slave}slaveReadEnable = true"), "this broker is a slave"),
         all(&[&writes, &pops])
     );
-    assert_eq!(rejected_codes(slave, "Can't modify topic or subscription group"), tables);
+    assert_eq!(rejected_codes(slave, "Can't modify topic or subscription group"), metadata_writes);
     assert_eq!(rejected_codes(slave, "Can not reset offset in slave broker"), [222, 314]);
     let pre_online_reason = "this broker joins its group";
     let client_codes = all(&[&writes, &reads, &pops, &[14, 15, 36, 41, 42]]);
@@ -139,142 +139,153 @@ fn slaves_and_pre_online_brokers_reject_requests_they_cannot_serve() {
 #[test]
 fn the_slave_with_the_smallest_id_becomes_acting_master() {
     let check = |config: &str, ids: &[i64], expected: bool| {
-        let mut bench = slave(config);
-        report_members(&mut bench, &[]);
-        report_members(&mut bench, ids);
-        assert_eq!(bench.machine.core.ha.group.is_acting(), expected, "{ids:?}");
+        let mut broker = slave(config);
+        report_members(&mut broker, &[]);
+        report_members(&mut broker, ids);
+        assert_eq!(broker.machine.core.ha.group.is_acting(), expected, "{ids:?}");
     };
     check("", &[2, 3], true);
     check("", &[3], true);
     check("", &[], true);
     check("", &[1, 2], false);
     check("", &[0, 2], false);
-    let mut plain = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3");
+    let mut plain = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3");
     report_members(&mut plain, &[2, 3]);
     assert!(!plain.machine.core.ha.group.is_acting());
 }
 
 #[test]
 fn an_acting_master_escapes_due_messages() {
-    let mut bench = slave("");
-    report_members(&mut bench, &[0, 2]);
-    bench.event(Event::Replication(LinkEvent::Following {
+    let mut broker = slave("");
+    report_members(&mut broker, &[0, 2]);
+    broker.handle_event(Event::Replication(LinkEvent::LeaderConnected {
         leader: "m".into(),
         dialect: crate::protocol::ha::Dialect::Ours,
         leader_info: None,
     }));
-    replicate_delayed(&mut bench, "one");
-    replicate_delayed(&mut bench, "two");
-    bench.pass(2_000);
+    replicate_delayed(&mut broker, "one");
+    replicate_delayed(&mut broker, "two");
+    broker.advance_millis(2_000);
     // The master was alive when the slave started, so the slave requested its HA address.
-    assert_eq!(take_actions(&mut bench), ["906 of 10.0.0.0:10911"]);
-    bench.event(Event::CallCompleted {
+    assert_eq!(take_actions(&mut broker), ["906 of 10.0.0.0:10911"]);
+    broker.handle_event(Event::CallCompleted {
         then: AfterCall::PreOnline { request: PreOnlineQuery::Exchange },
         response: Ok(Command::default()),
     });
-    assert_eq!(take_actions(&mut bench), ["online"]);
+    assert_eq!(take_actions(&mut broker), ["online"]);
 
-    report_members(&mut bench, &[2]);
+    report_members(&mut broker, &[2]);
     let escapes = ["one", "two"].map(|name| format!("escape t 3 of 1 x0 DELAY 1 KEYS {name} REAL_TOPIC t REAL_QID 3 "));
-    assert_eq!(take_actions(&mut bench), escapes);
+    assert_eq!(take_actions(&mut broker), escapes);
     let after_delayed = |offset| AfterEscape::Delayed { level: 1, offset: QueueOffset(offset) };
-    finish_escape(&mut bench, after_delayed(0), Ok(()));
-    finish_escape(&mut bench, after_delayed(1), Err("nobody there"));
-    assert_eq!(take_actions(&mut bench), [""; 0]);
-    bench.pass(1_000);
-    assert_eq!(take_actions(&mut bench), escapes[1..]);
-    finish_escape(&mut bench, after_delayed(1), Ok(()));
-    assert_eq!(bench.machine.core.schedule.delays.progress().next(), Some((1, QueueOffset(2))));
+    finish_escape(&mut broker, after_delayed(0), Ok(()));
+    finish_escape(&mut broker, after_delayed(1), Err("nobody there"));
+    assert_eq!(take_actions(&mut broker), [""; 0]);
+    broker.advance_millis(1_000);
+    assert_eq!(take_actions(&mut broker), escapes[1..]);
+    finish_escape(&mut broker, after_delayed(1), Ok(()));
+    assert_eq!(broker.machine.core.schedule.delays.progress().next(), Some((1, QueueOffset(2))));
 
     // The master is back. It delivers whatever comes due from now on, both before and after the NameServers report it.
-    assert_eq!(bench.ask(own::STEP_DOWN, &[], "").code, 0);
-    super::tests::replicate_delayed(&mut bench, "three");
-    bench.pass(2_000);
-    report_members(&mut bench, &[0, 2]);
-    bench.pass(2_000);
-    assert_eq!(take_actions(&mut bench), [""; 0]);
+    assert_eq!(broker.call(own::STEP_DOWN, &[], "").code, 0);
+    super::tests::replicate_delayed(&mut broker, "three");
+    broker.advance_millis(2_000);
+    report_members(&mut broker, &[0, 2]);
+    broker.advance_millis(2_000);
+    assert_eq!(take_actions(&mut broker), [""; 0]);
 }
 
 #[test]
 fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
-    let mut bench = Bench::with(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP}"));
-    bench.machine.core.metadata.topics.get_or_create(START, "t", 4, false, 0);
+    let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP}"));
+    broker.machine.core.metadata.topics.get_or_create(START, "t", 4, false, 0);
     for (queue, offset) in [(0, 5), (1, 7)] {
-        bench.machine.core.consumption.offsets.commit(START, "t", "g", QueueId(queue), QueueOffset(offset));
+        broker.machine.core.consumption.offsets.commit(START, "t", "g", QueueId(queue), QueueOffset(offset));
     }
-    replicate_delayed(&mut bench, "one");
-    replicate_delayed(&mut bench, "two");
-    bench.pass(3_000);
-    assert_eq!(take_actions(&mut bench), [""; 0], "a pre-online master delivers nothing");
+    replicate_delayed(&mut broker, "one");
+    replicate_delayed(&mut broker, "two");
+    broker.advance_millis(3_000);
+    assert_eq!(take_actions(&mut broker), [""; 0], "a pre-online master delivers nothing");
     let rejected_codes = [SEND_MESSAGE_V2, PULL_MESSAGE, GET_ALL_CONSUMER_OFFSET, LOCK_BATCH_MQ]
-        .map(|code| bench.ask(code, &[], "").code);
+        .map(|code| broker.call(code, &[], "").code);
     assert_eq!(rejected_codes, [14; 4]);
 
-    report_members(&mut bench, &[0, 1]);
-    assert_eq!(take_actions(&mut bench), ["1007 of 10.0.0.1:10911"]);
-    let respond = |bench: &mut Bench, query, body: &str| {
+    report_members(&mut broker, &[0, 1]);
+    assert_eq!(take_actions(&mut broker), ["1007 of 10.0.0.1:10911"]);
+    let respond = |broker: &mut TestBroker, query, body: &str| {
         let response = Command { body: body.to_owned().into_bytes().into(), ..Command::default() };
-        bench.event(Event::CallCompleted { then: AfterCall::PreOnline { request: query }, response: Ok(response) });
+        broker.handle_event(Event::CallCompleted {
+            then: AfterCall::PreOnline { request: query },
+            response: Ok(response),
+        });
     };
     // A Java slave reports nothing about its log.
-    respond(&mut bench, PreOnlineQuery::Log, "");
-    assert_eq!(take_actions(&mut bench), ["follow None None", "906 of 10.0.0.1:10911"]);
-    respond(&mut bench, PreOnlineQuery::Exchange, "");
-    assert_eq!(take_actions(&mut bench), [""; 0]);
-    connect_slave(&mut bench, 1);
-    assert_eq!(take_actions(&mut bench), ["21 of 10.0.0.1:10911"]);
+    respond(&mut broker, PreOnlineQuery::Log, "");
+    assert_eq!(take_actions(&mut broker), ["follow None None", "906 of 10.0.0.1:10911"]);
+    respond(&mut broker, PreOnlineQuery::Exchange, "");
+    assert_eq!(take_actions(&mut broker), [""; 0]);
+    connect_slave(&mut broker, 1);
+    assert_eq!(take_actions(&mut broker), ["21 of 10.0.0.1:10911"]);
     let newer = r#"{"dataVersion":{"counter":99},"topicConfigTable":{"made-later":{"perm":6}}}"#;
-    respond(&mut bench, PreOnlineQuery::Topics, newer);
-    assert_eq!(take_actions(&mut bench), ["201 of 10.0.0.1:10911"]);
-    respond(&mut bench, PreOnlineQuery::Groups, r#"{"subscriptionGroupTable":{"older":{}}}"#);
+    respond(&mut broker, PreOnlineQuery::Topics, newer);
+    assert_eq!(take_actions(&mut broker), ["201 of 10.0.0.1:10911"]);
+    respond(&mut broker, PreOnlineQuery::Groups, r#"{"subscriptionGroupTable":{"older":{}}}"#);
     assert!(
-        bench.machine.core.metadata.topics.get("made-later").is_some()
-            && bench.machine.core.metadata.topics.get("t").is_some()
+        broker.machine.core.metadata.topics.get("made-later").is_some()
+            && broker.machine.core.metadata.topics.get("t").is_some()
     );
-    assert_eq!(take_actions(&mut bench), ["990103 of 10.0.0.1:10911"]);
+    assert_eq!(take_actions(&mut broker), ["990103 of 10.0.0.1:10911"]);
     let unknown = Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
-    bench.event(Event::CallCompleted {
+    broker.handle_event(Event::CallCompleted {
         then: AfterCall::PreOnline { request: PreOnlineQuery::StepDown },
         response: Ok(unknown),
     });
-    assert_eq!(take_actions(&mut bench), ["45 of 10.0.0.1:10911"]);
-    respond(&mut bench, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{1:1,2:99}}"#);
-    assert_eq!(take_actions(&mut bench), ["43 of 10.0.0.1:10911"]);
-    respond(&mut bench, PreOnlineQuery::ConsumerOffsets, r#"{"offsetTable":{"t@g":{0:6,1:6},"gone@g":{0:9}}}"#);
-    assert_eq!(take_actions(&mut bench), ["online"]);
-    let offset = |bench: &Bench, topic, queue| {
-        bench.machine.core.consumption.offsets.get(topic, "g", QueueId(queue)).map(|offset| offset.0)
+    assert_eq!(take_actions(&mut broker), ["45 of 10.0.0.1:10911"]);
+    respond(&mut broker, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{1:1,2:99}}"#);
+    assert_eq!(take_actions(&mut broker), ["43 of 10.0.0.1:10911"]);
+    respond(&mut broker, PreOnlineQuery::ConsumerOffsets, r#"{"offsetTable":{"t@g":{0:6,1:6},"gone@g":{0:9}}}"#);
+    assert_eq!(take_actions(&mut broker), ["online"]);
+    let offset = |broker: &TestBroker, topic, queue| {
+        broker.machine.core.consumption.offsets.get(topic, "g", QueueId(queue)).map(|offset| offset.0)
     };
-    assert_eq!([offset(&bench, "t", 0), offset(&bench, "t", 1), offset(&bench, "gone", 0)], [Some(6), Some(7), None]);
-    // The slave had delivered the first message, so the master delivers only the second.
-    bench.pass(1);
-    assert_eq!(bench.machine.core.turn.view.queue_range("t", QueueId(3)).max, QueueOffset(1));
     assert_eq!(
-        bench.machine.core.schedule.delays.progress().take(2).collect::<Vec<_>>(),
+        [offset(&broker, "t", 0), offset(&broker, "t", 1), offset(&broker, "gone", 0)],
+        [Some(6), Some(7), None]
+    );
+    // The slave had delivered the first message, so the master delivers only the second.
+    broker.advance_millis(1);
+    assert_eq!(broker.machine.core.turn.view.queue_range("t", QueueId(3)).max, QueueOffset(1));
+    assert_eq!(
+        broker.machine.core.schedule.delays.progress().take(2).collect::<Vec<_>>(),
         [(1, QueueOffset(2)), (2, QueueOffset(0))]
     );
-    assert_eq!(bench.ask(GET_ALL_CONSUMER_OFFSET, &[], "").code, 0);
+    assert_eq!(broker.call(GET_ALL_CONSUMER_OFFSET, &[], "").code, 0);
 }
 
 #[test]
 fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
-    let mut bench = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1\nflushDiskType = \"SYNC_FLUSH\"");
-    let following = LinkEvent::Following { leader: "h0".to_owned(), dialect: Dialect::Ours, leader_info: None };
-    bench.event(Event::Replication(following));
-    bench.jobs_run = false;
-    replicate_delayed(&mut bench, "a");
-    bench.event(Event::MasterStatus(UpstreamStatus::EndsAt(bench.machine.core.turn.view.log_range().1)));
+    let mut broker = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1\nflushDiskType = \"SYNC_FLUSH\"");
+    let following = LinkEvent::LeaderConnected { leader: "h0".to_owned(), dialect: Dialect::Ours, leader_info: None };
+    broker.handle_event(Event::Replication(following));
+    broker.store_jobs_enabled = false;
+    replicate_delayed(&mut broker, "a");
+    broker.handle_event(Event::MasterStatus(UpstreamStatus::EndsAt(broker.machine.core.turn.view.log_range().1)));
     assert!(
-        bench.machine.core.ha.catch_up_status(&bench.machine.core.turn).is_some_and(|copying| copying.is_catching_up())
-    );
-    bench.jobs_run = true;
-    bench.pass(0);
-    assert!(
-        bench
+        broker
             .machine
             .core
             .ha
-            .catch_up_status(&bench.machine.core.turn)
+            .catch_up_status(&broker.machine.core.turn)
+            .is_some_and(|copying| copying.is_catching_up())
+    );
+    broker.store_jobs_enabled = true;
+    broker.advance_millis(0);
+    assert!(
+        broker
+            .machine
+            .core
+            .ha
+            .catch_up_status(&broker.machine.core.turn)
             .is_some_and(|copying| !copying.is_catching_up())
     );
 }
@@ -282,113 +293,113 @@ fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
 #[test]
 fn a_master_catches_up_with_a_longer_slave_log() {
     let check = |slave: &str, expected: &[&str]| {
-        let mut bench = Bench::with(&format!("brokerRole = \"SYNC_MASTER\"\n{GROUP}"));
+        let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\n{GROUP}"));
         let adopted = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
-        bench.event(Event::Replication(LinkEvent::AdoptEpochs { epochs: adopted, term: None }));
-        let replicated = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
-        bench.copied(replicated);
-        report_members(&mut bench, &[0, 1]);
-        assert_eq!(take_actions(&mut bench), ["1007 of 10.0.0.1:10911"]);
-        let end = bench.machine.core.turn.view.log_range().1;
+        broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: adopted, term: None }));
+        let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
+        broker.append_as_replicated(replicated);
+        report_members(&mut broker, &[0, 1]);
+        assert_eq!(take_actions(&mut broker), ["1007 of 10.0.0.1:10911"]);
+        let end = broker.machine.core.turn.view.log_range().1;
         let body = slave.replace("MORE", &(end.0 + 50).to_string()).replace("SAME", &end.0.to_string());
         let mut response = Command { body: body.into_bytes().into(), ..Command::default() };
         response.ext.set("haServerAddr", "10.0.0.1:10912");
-        bench.event(Event::CallCompleted {
+        broker.handle_event(Event::CallCompleted {
             then: AfterCall::PreOnline { request: PreOnlineQuery::Log },
             response: Ok(response),
         });
-        assert_eq!(take_actions(&mut bench), expected);
-        bench
+        assert_eq!(take_actions(&mut broker), expected);
+        broker
     };
     let leads = ["follow None None", "906 of 10.0.0.1:10911"];
-    let bench = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &leads);
-    assert!(bench.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
+    let broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &leads);
+    assert!(broker.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
     // The slave's log has diverged, so the master cannot fetch it without truncating its own.
     check(r#"{"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#, &leads);
     let fetch = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
-    let mut bench = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &fetch);
-    let rejects_followers_and_truncation = |bench: &Bench| {
-        !bench.machine.core.ha.accepts_followers(&bench.machine.core.turn) && !may_truncate(&bench.machine.core.turn)
+    let mut broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &fetch);
+    let rejects_followers_and_truncation = |broker: &TestBroker| {
+        !broker.machine.core.ha.accepts_followers(&broker.machine.core.turn) && !may_truncate(&broker.machine.core.turn)
     };
-    assert!(rejects_followers_and_truncation(&bench));
-    let replicated = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
-    bench.copied(replicated);
-    assert_eq!(take_actions(&mut bench), leads);
-    assert!(bench.machine.core.ha.accepts_followers(&bench.machine.core.turn));
+    assert!(rejects_followers_and_truncation(&broker));
+    let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
+    broker.append_as_replicated(replicated);
+    assert_eq!(take_actions(&mut broker), leads);
+    assert!(broker.machine.core.ha.accepts_followers(&broker.machine.core.turn));
     // The epochs from a delayed handshake must not replace the master's new epoch.
     let late = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
-    bench.event(Event::Replication(LinkEvent::AdoptEpochs { epochs: late, term: None }));
-    assert!(bench.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
+    broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: late, term: None }));
+    assert!(broker.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
 }
 
 #[test]
 fn a_slave_follows_the_address_sent_by_a_returning_master() {
-    let mut bench = slave("");
-    report_members(&mut bench, &[]);
-    take_actions(&mut bench);
+    let mut broker = slave("");
+    report_members(&mut broker, &[]);
+    take_actions(&mut broker);
     let fields =
         [("masterHaAddress", "10.0.0.9:10912"), ("masterFlushOffset", "0"), ("masterAddress", "10.0.0.9:10911")];
-    assert_eq!(bench.ask(EXCHANGE_BROKER_HA_INFO, &fields, "").code, 0);
-    assert_eq!(take_actions(&mut bench), [r#"follow Some("10.0.0.9:10911") Some("10.0.0.9:10912")"#]);
-    assert_eq!(bench.ask(EXCHANGE_BROKER_HA_INFO, &[], "").code, 0);
-    assert_eq!(take_actions(&mut bench), [""; 0]);
+    assert_eq!(broker.call(EXCHANGE_BROKER_HA_INFO, &fields, "").code, 0);
+    assert_eq!(take_actions(&mut broker), [r#"follow Some("10.0.0.9:10911") Some("10.0.0.9:10912")"#]);
+    assert_eq!(broker.call(EXCHANGE_BROKER_HA_INFO, &[], "").code, 0);
+    assert_eq!(take_actions(&mut broker), [""; 0]);
 }
 
 #[test]
 fn messages_sent_back_to_a_slave_escape_to_another_master() {
-    let mut bench = slave("");
-    report_members(&mut bench, &[]);
-    let replicated = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
-    bench.copied(replicated);
-    take_actions(&mut bench);
+    let mut broker = slave("");
+    report_members(&mut broker, &[]);
+    let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
+    broker.append_as_replicated(replicated);
+    take_actions(&mut broker);
     let mut send_back = |level: &str, expected: &str, result: Result<(), &str>| {
         let fields = [("offset", "0"), ("group", "g"), ("delayLevel", level), ("maxReconsumeTimes", "4")];
-        let id = bench.send(command(CONSUMER_SEND_MSG_BACK, &fields, ""));
-        let Some(Action::Escape { then, .. }) = bench.outside.pop() else { panic!("no escape") };
+        let id = broker.send(command(CONSUMER_SEND_MSG_BACK, &fields, ""));
+        let Some(Action::Escape { then, .. }) = broker.recorded_actions.pop() else { panic!("no escape") };
         let response = {
             let escape = format!("{then:?}");
             assert!(escape.contains(expected), "{escape}");
-            finish_escape(&mut bench, then, result);
-            bench.answer(id).unwrap()
+            finish_escape(&mut broker, then, result);
+            broker.take_response(id).unwrap()
         };
-        shown(&response).0
+        response_parts(&response).0
     };
     assert_eq!(send_back("0", "is_dead_letter: false", Ok(())), 0);
     assert_eq!(send_back("-1", "is_dead_letter: true", Ok(())), 0);
     assert_eq!(send_back("0", "is_dead_letter: false", Err("none")), 1);
-    let id = bench.send(command(CONSUMER_SEND_MSG_BACK, &[("offset", "0"), ("group", "g"), ("delayLevel", "-1")], ""));
-    let escape = take_actions(&mut bench).pop().unwrap();
+    let id = broker.send(command(CONSUMER_SEND_MSG_BACK, &[("offset", "0"), ("group", "g"), ("delayLevel", "-1")], ""));
+    let escape = take_actions(&mut broker).pop().unwrap();
     assert!(escape.starts_with("escape %DLQ%g 0 of 1 x1 KEYS k "), "{escape}");
-    assert_eq!(bench.answer(id), None);
-    assert!(bench.machine.core.metadata.topics.get("%RETRY%g").is_none(), "a slave creates no topic");
+    assert_eq!(broker.take_response(id), None);
+    assert!(broker.machine.core.metadata.topics.get("%RETRY%g").is_none(), "a slave creates no topic");
 }
 
 #[test]
 fn a_strict_lock_needs_more_than_half_of_the_group() {
     let body = r#"{"clientId":"c","consumerGroup":"g","mqSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
     let check = |config: &str, ids: &[i64], responses: &[&str], expected: (usize, &[&str])| {
-        let mut bench = slave(config);
-        report_members(&mut bench, &[]);
-        report_members(&mut bench, ids);
-        take_actions(&mut bench);
-        let id = bench.send(command(LOCK_BATCH_MQ, &[], body));
-        let requests = take_actions(&mut bench);
+        let mut broker = slave(config);
+        report_members(&mut broker, &[]);
+        report_members(&mut broker, ids);
+        take_actions(&mut broker);
+        let id = broker.send(command(LOCK_BATCH_MQ, &[], body));
+        let requests = take_actions(&mut broker);
         assert_eq!(requests.len(), responses.len(), "{requests:?}");
         for response in responses {
-            assert_eq!(bench.answer(id), None);
+            assert_eq!(broker.take_response(id), None);
             let response = match *response {
                 "" => Err("timeout".to_owned()),
                 response => Ok(Command { body: response.to_owned().into_bytes().into(), ..Command::default() }),
             };
-            bench.event(Event::CallCompleted { then: AfterCall::Lock { to: id }, response });
+            broker.handle_event(Event::CallCompleted { then: AfterCall::Lock { to: id }, response });
         }
-        let locked = bench.answer(id).unwrap();
-        let locked = shown(&locked).2.matches("queueId").count();
+        let locked = broker.take_response(id).unwrap();
+        let locked = response_parts(&locked).2.matches("queueId").count();
         assert_eq!(
-            (locked, &take_actions(&mut bench)[..]),
+            (locked, &take_actions(&mut broker)[..]),
             (expected.0, &expected.1.iter().map(|&want| want.to_owned()).collect::<Vec<_>>()[..])
         );
-        assert_eq!(bench.machine.core.clients.locks.has_active_lock(bench.now.steady, "g"), expected.0 > 0);
+        assert_eq!(broker.machine.core.clients.locks.has_active_lock(broker.now.steady, "g"), expected.0 > 0);
     };
     let granted = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
     let strict = "lockInStrictMode = true";
@@ -408,18 +419,18 @@ fn a_master_is_not_ready_while_another_replica_may_have_more_log() {
     }
     use Step::{Follows, Handshake, Members};
     let check = |steps: &[(Step, bool)]| {
-        let mut bench = Bench::new();
+        let mut broker = TestBroker::new();
         for (number, (step, has_diverged)) in steps.iter().enumerate() {
             match *step {
-                Members(ids) => report_members(&mut bench, ids),
-                Follows(slave) => connect_slave(&mut bench, slave),
+                Members(ids) => report_members(&mut broker, ids),
+                Follows(slave) => connect_slave(&mut broker, slave),
                 Handshake(slave, end) => {
                     let (slave, end) = (BrokerId(slave), PhysicalOffset(end));
-                    bench.event(Event::Replication(LinkEvent::SlaveConnected { slave, address: None, end }));
+                    broker.handle_event(Event::Replication(LinkEvent::SlaveConnected { slave, address: None, end }));
                 }
             }
             assert_eq!(
-                matches!(bench.machine.core.ha.presence(), Presence::Diverged { .. }),
+                matches!(broker.machine.core.ha.presence(), Presence::Diverged { .. }),
                 *has_diverged,
                 "step {number}"
             );
@@ -432,9 +443,16 @@ fn a_master_is_not_ready_while_another_replica_may_have_more_log() {
     check(&[(Members(&[0, 1]), true), (Members(&[0]), false)]);
     // A slave has a longer log, or repeats its handshake without replicating. Another slave's link does not resolve
     // that.
-    let more = || (Handshake(1, 500), true);
-    check(&[(Members(&[0, 1]), true), more(), more(), more(), (Follows(2), true), (Follows(1), false)]);
-    check(&[(Members(&[0, 1]), true), more(), (Members(&[0, 1]), true), (Follows(1), false)]);
+    let longer_log = || (Handshake(1, 500), true);
+    check(&[
+        (Members(&[0, 1]), true),
+        longer_log(),
+        longer_log(),
+        longer_log(),
+        (Follows(2), true),
+        (Follows(1), false),
+    ]);
+    check(&[(Members(&[0, 1]), true), longer_log(), (Members(&[0, 1]), true), (Follows(1), false)]);
     check(&[(Handshake(1, 0), false), (Handshake(1, 0), false), (Handshake(1, 0), true), (Follows(1), false)]);
     let both = [1, 1, 2, 2].map(|slave| (Handshake(slave, 9), false));
     check(

@@ -87,7 +87,7 @@ impl Core {
                 // Fail the requests that wait for metadata to reach the slaves, because the next master may not know
                 // their topics.
                 let refusal = self.ha.not_leader_error(&self.turn);
-                for (to, ..) in self.responses.slave_sync.abandon() {
+                for (to, ..) in self.responses.slave_sync.take_waiters_on_step_down() {
                     actions.push(Action::Reply { to, response: refusal.to_response() });
                 }
                 self.step_down_as_leader(now, (term, has_led), actions);
@@ -105,7 +105,7 @@ impl Core {
             self.ha.is_handing_over() && self.responses.slave_sync.is_synced(now, ALL_IN_SYNC_STATE_SET, revisions);
         let (view, log) = (&self.turn.view, &self.ha.log);
         let ends = LogEnds { written: view.log_range().1, flushed: view.flushed() };
-        let facts = BrokerState {
+        let broker_state = BrokerState {
             ends,
             durable: self.turn.durable_offset(),
             last_epoch: Term(log.epoch_log.epochs().newest_before(ends.written).map_or(0, |epoch| epoch.number)),
@@ -117,7 +117,7 @@ impl Core {
             has_waiting_producers: !self.responses.waiters.is_empty(),
             metadata_replicated,
         };
-        self.with_replica(actions, |replica, effects| replica.tick(&facts, effects));
+        self.with_replica(actions, |replica, effects| replica.tick(&broker_state, effects));
 
         if let Some(replica) = self.ha.replica.as_ref().filter(|replica| replica.is_leading()) {
             let end = replica.replication_state().confirmed;
@@ -188,7 +188,7 @@ impl Core {
                 .offsets
                 .clamp_to_max_offsets(|topic, queue| is_known(topic).then(|| view.next_queue_offset(topic, queue)));
             // Save the offsets now: a master that restarts may be re-elected, and then uses the offsets in its file.
-            self.responses.files.save_offsets_now(self.turn.time.steady, &self.turn.config);
+            self.responses.metadata_writes.save_offsets_now(self.turn.time.steady, &self.turn.config);
             self.become_master(self.turn.time.wall, term, actions);
         }
     }

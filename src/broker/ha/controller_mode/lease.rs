@@ -53,9 +53,9 @@ impl MasterLease {
     }
 
     pub fn next_request_at(&self) -> Moment {
-        let again =
+        let next_round_at =
             self.last_request_at.map_or(Moment(0), |requested_at| requested_at.plus(PROMISE_REQUEST_INTERVAL_MILLIS));
-        self.expires_at.plus(-PROMISE_REQUEST_LEAD_MILLIS).max(again)
+        self.expires_at.plus(-PROMISE_REQUEST_LEAD_MILLIS).max(next_round_at)
     }
 
     /// Starts a round of promise requests if one is due, and returns whether it did.

@@ -44,11 +44,11 @@ pub(super) struct Master {
     term: Term,
     pub phase: Phase,
     /// The end of the log when this replica was promoted.
-    pub start: PhysicalOffset,
+    pub epoch_start: PhysicalOffset,
     pub set: SyncStateTracker,
     lease: MasterLease,
     /// The request addresses of mqcontainer slaves.
-    addresses: BTreeMap<BrokerId, String>,
+    slave_addresses: BTreeMap<BrokerId, String>,
     /// The deadline of a handover. While it is set, the master accepts no messages.
     resigns_at: Option<Moment>,
     pub has_notified_slaves: bool,
@@ -61,10 +61,10 @@ impl Master {
             own_id,
             term,
             phase: Phase::Promoting,
-            start,
+            epoch_start: start,
             set,
             lease,
-            addresses,
+            slave_addresses: addresses,
             resigns_at: None,
             has_notified_slaves: false,
         }
@@ -84,12 +84,15 @@ impl Master {
         self.resigns_at.get_or_insert(now.plus(HAND_OVER_MILLIS));
     }
 
-    pub fn has_handed_over(&self, now: Moment, facts: &BrokerState<'_>) -> bool {
-        let is_replicated =
-            || facts.metadata_replicated && !facts.has_waiting_producers && self.set.confirmed() >= facts.ends.written;
+    pub fn has_handed_over(&self, now: Moment, broker_state: &BrokerState<'_>) -> bool {
+        let is_replicated = || {
+            broker_state.metadata_replicated
+                && !broker_state.has_waiting_producers
+                && self.set.confirmed() >= broker_state.ends.written
+        };
         let has_successors = self.phase == Phase::Leading && !self.set.agreed().is_empty();
         self.resigns_at
-            .is_some_and(|at| now >= at || !has_successors && !facts.has_waiting_producers || is_replicated())
+            .is_some_and(|at| now >= at || !has_successors && !broker_state.has_waiting_producers || is_replicated())
     }
 
     pub fn may_write(&self, now: Moment) -> bool {
@@ -103,21 +106,21 @@ impl Master {
     }
 
     pub fn record_slave_address(&mut self, slave: BrokerId, address: &str) {
-        if self.addresses.len() < ADDRESSES_MAX || self.addresses.contains_key(&slave) {
-            self.addresses.insert(slave, address.to_owned());
+        if self.slave_addresses.len() < ADDRESSES_MAX || self.slave_addresses.contains_key(&slave) {
+            self.slave_addresses.insert(slave, address.to_owned());
         }
     }
 
     pub fn tick(
         &mut self,
         now: Moment,
-        facts: &BrokerState<'_>,
+        broker_state: &BrokerState<'_>,
         session: &ControllerSession,
         effects: &mut Vec<Effect>,
     ) {
-        if matches!(self.phase, Phase::SavingEpoch(_)) && facts.epochs_saved {
+        if matches!(self.phase, Phase::SavingEpoch(_)) && broker_state.epochs_saved {
             self.phase = Phase::AppendingMarker;
-            self.set.open(now, self.start);
+            self.set.open_epoch(now, self.epoch_start);
             effects.push(Effect::AppendMarker(self.term));
         }
         if self.phase != Phase::Leading {
@@ -126,12 +129,12 @@ impl Master {
         if self.resigns_at.is_some() && !std::mem::replace(&mut self.has_notified_slaves, true) {
             effects.push(Effect::FinalMetadataSync);
         }
-        self.set.update(now, facts.ends, facts.links);
-        if self.set.is_shrinking() && facts.ends.flushed < facts.ends.written {
+        self.set.update(now, broker_state.ends, broker_state.links);
+        if self.set.is_shrinking() && broker_state.ends.flushed < broker_state.ends.written {
             effects.push(Effect::FlushLog);
         }
         if let Some(leader) = session.leader()
-            && let Some(set) = self.set.propose(now, facts.ends.flushed)
+            && let Some(set) = self.set.propose(now, broker_state.ends.flushed)
         {
             let mut command =
                 Command { body: json::to_java(&set).into(), ..request(code::CONTROLLER_ALTER_SYNC_STATE_SET) };
@@ -151,7 +154,7 @@ impl Master {
 
     fn request_promises(&mut self, now: Moment, effects: &mut Vec<Effect>) {
         for slave in self.set.electable() {
-            if let Some(address) = self.addresses.get(&slave) {
+            if let Some(address) = self.slave_addresses.get(&slave) {
                 if !self.lease.try_begin_request(slave) {
                     continue;
                 }

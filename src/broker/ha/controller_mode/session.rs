@@ -85,8 +85,8 @@ pub(super) struct ControllerSession {
     group: BrokerIdentity,
     address: String,
     priority: i32,
-    timeout: i64,
-    interval: i64,
+    heartbeat_timeout_millis: i64,
+    heartbeat_interval_millis: i64,
     /// The addresses in `controllerAddr`, followed by the leader's address if that is not one of them.
     controllers: Vec<Arc<str>>,
     configured_count: usize,
@@ -105,7 +105,7 @@ pub(super) struct ControllerSession {
     next_request_at: Option<Moment>,
     /// The broker id with which to request an election from a Java Controller.
     election_candidate: Option<BrokerId>,
-    needs_poll: bool,
+    needs_master_query: bool,
     /// The Java Controller's `enableElectUncleanMaster`, once it has been fetched from the leader.
     elects_unclean: Option<bool>,
     next_heartbeat_at: Moment,
@@ -131,8 +131,8 @@ impl ControllerSession {
             group: config.identity.clone(),
             address: config.client_endpoint(),
             priority: mode.election_priority,
-            timeout,
-            interval: interval.min(timeout / HEARTBEATS_PER_TIMEOUT),
+            heartbeat_timeout_millis: timeout,
+            heartbeat_interval_millis: interval.min(timeout / HEARTBEATS_PER_TIMEOUT),
             controllers: mode.controllers.iter().map(|address| address.as_str().into()).collect(),
             configured_count: mode.controllers.len(),
             last_response_at: vec![now; mode.controllers.len() + 1],
@@ -144,7 +144,7 @@ impl ControllerSession {
             registration,
             next_request_at: Some(now),
             election_candidate: None,
-            needs_poll: false,
+            needs_master_query: false,
             elects_unclean: None,
             next_heartbeat_at: now,
             last_report: ReplicaReport::default(),
@@ -213,7 +213,7 @@ impl ControllerSession {
             epoch: Some(log.epoch.0),
             max_offset: Some(log.end),
             confirm_offset: Some(confirmed),
-            heartbeat_timeout_millis: Some(if forces_expiry { 0 } else { self.timeout }),
+            heartbeat_timeout_millis: Some(if forces_expiry { 0 } else { self.heartbeat_timeout_millis }),
             election_priority: Some(self.priority),
         }
         .encode(&mut command.ext);
@@ -223,7 +223,7 @@ impl ControllerSession {
                 continue;
             }
             self.heartbeat_pending[index] = true;
-            let is_silent = now.since(self.last_response_at[index]) > self.timeout;
+            let is_silent = now.since(self.last_response_at[index]) > self.heartbeat_timeout_millis;
             if is_silent {
                 self.last_response_at[index] = now;
             }
@@ -241,7 +241,11 @@ impl ControllerSession {
             _ => None,
         };
         let is_urgent = forces_expiry || self.is_java && lacks_master;
-        self.next_heartbeat_at = now.plus(if is_urgent { self.interval.min(2 * RETRY_MILLIS) } else { self.interval });
+        self.next_heartbeat_at = now.plus(if is_urgent {
+            self.heartbeat_interval_millis.min(2 * RETRY_MILLIS)
+        } else {
+            self.heartbeat_interval_millis
+        });
         self.last_report = report;
     }
 
@@ -252,13 +256,13 @@ impl ControllerSession {
             RegistrationStep::GetNextId => Some(code::CONTROLLER_GET_NEXT_BROKER_ID),
             RegistrationStep::ApplyId(_) => Some(code::CONTROLLER_APPLY_BROKER_ID),
             RegistrationStep::Register => Some(code::CONTROLLER_REGISTER_BROKER),
-            RegistrationStep::Done if self.needs_poll && self.elects_unclean.is_none() => {
+            RegistrationStep::Done if self.needs_master_query && self.elects_unclean.is_none() => {
                 Some(code::GET_CONTROLLER_CONFIG)
             }
-            RegistrationStep::Done if self.needs_poll && self.election_candidate.is_some() => {
+            RegistrationStep::Done if self.needs_master_query && self.election_candidate.is_some() => {
                 Some(code::CONTROLLER_ELECT_MASTER)
             }
-            RegistrationStep::Done if self.needs_poll => Some(code::CONTROLLER_GET_REPLICA_INFO),
+            RegistrationStep::Done if self.needs_master_query => Some(code::CONTROLLER_GET_REPLICA_INFO),
             RegistrationStep::Done | RegistrationStep::SaveTempIdentity(_) | RegistrationStep::SaveId(_) => None,
         }
     }
@@ -285,7 +289,7 @@ impl ControllerSession {
                 ElectMasterRequest { cluster_name, broker_name, broker_id, designate: false }.encode(ext);
             }
             (code::CONTROLLER_GET_REPLICA_INFO, ..) => {
-                self.needs_poll = false;
+                self.needs_master_query = false;
                 ReplicaInfoRequest { broker_name }.encode(ext);
             }
             _ => {}
@@ -326,7 +330,7 @@ impl ControllerSession {
         };
         let header = LeaseResponse::decode(&response.ext).ok();
         self.is_java = header.is_none();
-        self.needs_poll |= self.is_java && self.leader == Some(controller_index);
+        self.needs_master_query |= self.is_java && self.leader == Some(controller_index);
         let header = header?;
         (self.leader, self.last_error) = (Some(controller_index), None);
         Some(SessionUpdate::Assigned(Assignment {
@@ -334,7 +338,7 @@ impl ControllerSession {
             master: header.master_id.zip(header.master_address.map(Arc::from)),
             master_incarnation: header.master_life,
             set: json::from_java(&response.body.to_bytes()).ok()?,
-            lease: (sent_at, header.lease_millis.clamp(0, self.timeout)),
+            lease: (sent_at, header.lease_millis.clamp(0, self.heartbeat_timeout_millis)),
             hand_over: header.hand_over,
             elects_unclean: header.elects_unclean,
             alive: header.alive_ids.map(|ids| ids.split(';').filter_map(|id| id.parse().ok()).map(BrokerId).collect()),
@@ -412,7 +416,7 @@ impl ControllerSession {
                     epoch: Term(header.master_epoch.unwrap_or(0)),
                     master: header.master_id.zip(header.master_address.map(Arc::from)),
                     set: json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?,
-                    lease: (sent_at, self.timeout),
+                    lease: (sent_at, self.heartbeat_timeout_millis),
                     elects_unclean: self.elects_unclean == Some(true),
                     ..Assignment::default()
                 })));

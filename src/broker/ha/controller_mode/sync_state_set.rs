@@ -88,7 +88,7 @@ impl SyncStateTracker {
 
     /// Opens the epoch, after which slaves may connect. An earlier master may have acknowledged anything before
     /// `start`.
-    pub fn open(&mut self, now: Moment, start: PhysicalOffset) {
+    pub fn open_epoch(&mut self, now: Moment, start: PhysicalOffset) {
         (self.opened, self.last_update) = ((start, now), (start, now));
     }
 

@@ -22,7 +22,7 @@ pub struct DeferredQueries(VecDeque<DeferredQuery>);
 
 #[derive(Debug)]
 pub(super) struct DeferredQuery {
-    pub(super) to: RequestId,
+    pub(super) request_id: RequestId,
     pub(super) client: Client,
     pub(super) command: Command,
     received_at: Moment,
@@ -32,7 +32,7 @@ pub(super) struct DeferredQuery {
 pub(crate) fn defer_query(
     deferred_queries: &mut DeferredQueries,
     turn: &Turn,
-    to: RequestId,
+    request_id: RequestId,
     client: &Client,
     command: &mut Command,
 ) -> Result<(), Error> {
@@ -40,7 +40,7 @@ pub(crate) fn defer_query(
         return Err(commit_unknown_error());
     }
     let (client, command) = (client.clone(), std::mem::take(command));
-    deferred_queries.0.push_back(DeferredQuery { to, client, command, received_at: turn.time.steady });
+    deferred_queries.0.push_back(DeferredQuery { request_id, client, command, received_at: turn.time.steady });
     Ok(())
 }
 

@@ -140,8 +140,9 @@ pub fn open_state(
 }
 
 fn initial_hard_state(saved: Option<HardState>, newest: Option<Term>, config: &Dledger) -> HardState {
-    let is_used = |newest: &Term| saved.as_ref().is_none_or(|saved| saved.term < *newest);
-    let first_term = newest.filter(is_used).map(|newest| Term(newest.0.saturating_add(TERM_GAP_AFTER_EPOCHS)));
+    let is_newer_than_saved_term = |newest: &Term| saved.as_ref().is_none_or(|saved| saved.term < *newest);
+    let first_term =
+        newest.filter(is_newer_than_saved_term).map(|newest| Term(newest.0.saturating_add(TERM_GAP_AFTER_EPOCHS)));
     // A member without a state file may have belonged to this group before, with another disk.
     let new = || HardState {
         membership: first_membership(config),

@@ -44,7 +44,7 @@ struct Handshakes {
 pub(crate) fn is_link_of(replica: Replica, member: BrokerId, address: &str) -> bool {
     match replica {
         Replica::Broker(id) | Replica::Learner(id) => id == member,
-        Replica::Host(host) => address.rsplit_once(':').is_some_and(|(at, _)| at == host.to_string()),
+        Replica::Host(host) => address.rsplit_once(':').is_some_and(|(member_host, _)| member_host == host.to_string()),
     }
 }
 

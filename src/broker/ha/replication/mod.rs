@@ -27,9 +27,9 @@ use crate::protocol::command::Command;
 #[derive(Debug)]
 pub(crate) enum ReplicationEffect {
     /// Send this query about the max offsets of queues to the broker whose commit log is replicated.
-    QueryEnds(Command),
+    QueryQueueEnds(Command),
     /// Give the store the max offsets of queues whose messages it will not receive.
-    LearnEnds(QueueEnds),
+    AdoptQueueEnds(QueueEnds),
     /// Make the store forget those offsets, because they belong to another commit log.
-    ForgetEnds,
+    ClearQueueEnds,
 }

@@ -180,7 +180,7 @@ impl QueueEndsFetcher {
     ) {
         if turn.view.log_range().1.0 == 0 && current != epochs {
             self.is_outdated = self.is_query_in_flight;
-            effects.push(ReplicationEffect::ForgetEnds);
+            effects.push(ReplicationEffect::ClearQueueEnds);
         }
     }
 
@@ -188,7 +188,7 @@ impl QueueEndsFetcher {
     pub(crate) fn query_if_due(&mut self, turn: &Turn, effects: &mut dyn Effects<ReplicationEffect>) {
         if self.next_deadline().is_some_and(|at| at <= turn.time.steady) {
             self.is_query_in_flight = true;
-            effects.push(ReplicationEffect::QueryEnds(self.stage.request()));
+            effects.push(ReplicationEffect::QueryQueueEnds(self.stage.request()));
         }
     }
 
@@ -215,7 +215,7 @@ impl QueueEndsFetcher {
                     "fetched the max offsets of queues whose messages are too old to be replicated");
                 self.is_needed = false;
                 self.next_query_at = turn.time.steady.plus(RETRY_MILLIS);
-                effects.push(ReplicationEffect::LearnEnds(ends));
+                effects.push(ReplicationEffect::AdoptQueueEnds(ends));
             }
             Err(reason) => {
                 tracing::debug!(broker = %turn.identity, reason, "cannot fetch the max offsets of queues; retrying");
@@ -233,23 +233,23 @@ mod tests {
     use super::*;
     use crate::broker::engine::action::{Action, AfterCall};
     use crate::broker::engine::event::Event;
-    use crate::broker::testing::{Bench, command};
+    use crate::broker::testing::{TestBroker, command};
 
     const LOG_START: PhysicalOffset = PhysicalOffset(500);
 
     /// Returns the request that the broker now sends upstream, if any.
-    fn take_request(bench: &mut Bench) -> Option<Command> {
-        bench.pass(0);
-        let index = bench.outside.iter().position(|action| matches!(action, Action::CallUpstream { .. }))?;
-        let Action::CallUpstream { command, .. } = bench.outside.remove(index) else { return None };
+    fn take_request(broker: &mut TestBroker) -> Option<Command> {
+        broker.advance_millis(0);
+        let index = broker.recorded_actions.iter().position(|action| matches!(action, Action::CallUpstream { .. }))?;
+        let Action::CallUpstream { command, .. } = broker.recorded_actions.remove(index) else { return None };
         Some(command)
     }
 
     /// Completes the pending query, and returns the queue ends that the broker passes to the store.
-    fn response(bench: &mut Bench, response: Result<Command, &str>) -> Option<QueueEnds> {
+    fn response(broker: &mut TestBroker, response: Result<Command, &str>) -> Option<QueueEnds> {
         let (response, mut actions) = (response.map_err(str::to_owned), Vec::new());
-        bench.machine.core.handle(
-            bench.now,
+        broker.machine.core.handle(
+            broker.now,
             Event::CallCompleted { then: AfterCall::QueueEnds, response },
             &mut actions,
         );
@@ -259,27 +259,27 @@ mod tests {
         })
     }
 
-    fn slave() -> Bench {
-        Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1")
+    fn slave() -> TestBroker {
+        TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1")
     }
 
     #[test]
     fn a_slave_fetches_queue_ends_before_a_nonzero_start_and_stops_waiting_after_a_timeout() {
-        let mut bench = slave();
-        assert_eq!(take_request(&mut bench), None, "no query until a log starts at a nonzero offset");
-        let now = bench.now.steady;
-        bench.machine.core.ha.queue_ends.require_ends(&bench.machine.core.turn, now, LOG_START, None, false);
-        assert_eq!(take_request(&mut bench).map(|command| command.code), Some(own::QUEUE_ENDS));
-        assert_eq!(take_request(&mut bench), None, "only one query is in flight");
-        response(&mut bench, Err("refused"));
-        assert_eq!(take_request(&mut bench), None);
-        bench.pass(RETRY_MILLIS);
+        let mut broker = slave();
+        assert_eq!(take_request(&mut broker), None, "no query until a log starts at a nonzero offset");
+        let now = broker.now.steady;
+        broker.machine.core.ha.queue_ends.require_ends(&broker.machine.core.turn, now, LOG_START, None, false);
+        assert_eq!(take_request(&mut broker).map(|command| command.code), Some(own::QUEUE_ENDS));
+        assert_eq!(take_request(&mut broker), None, "only one query is in flight");
+        response(&mut broker, Err("refused"));
+        assert_eq!(take_request(&mut broker), None);
+        broker.advance_millis(RETRY_MILLIS);
         assert!(
-            take_request(&mut bench).is_some()
-                && !bench.machine.core.ha.queue_ends.has_ends_for(&bench.machine.core.turn, LOG_START, None, false)
+            take_request(&mut broker).is_some()
+                && !broker.machine.core.ha.queue_ends.has_ends_for(&broker.machine.core.turn, LOG_START, None, false)
         );
-        bench.pass(WAIT_TIMEOUT_MILLIS);
-        assert!(bench.machine.core.ha.queue_ends.has_ends_for(&bench.machine.core.turn, LOG_START, None, false));
+        broker.advance_millis(WAIT_TIMEOUT_MILLIS);
+        assert!(broker.machine.core.ha.queue_ends.has_ends_for(&broker.machine.core.turn, LOG_START, None, false));
 
         // After a restart, the slave has the log and keeps querying.
         let mut restarted = slave();
@@ -288,10 +288,10 @@ mod tests {
 
         // Queue ends that were reported before the master's log reached `LOG_START` are too old.
         let known = |known: i64| Some(PhysicalOffset(known));
-        bench.machine.core.ha.queue_ends.require_ends(&bench.machine.core.turn, now, LOG_START, known(500), false);
+        broker.machine.core.ha.queue_ends.require_ends(&broker.machine.core.turn, now, LOG_START, known(500), false);
         assert_eq!(
-            [499, 500].map(|end| bench.machine.core.ha.queue_ends.has_ends_for(
-                &bench.machine.core.turn,
+            [499, 500].map(|end| broker.machine.core.ha.queue_ends.has_ends_for(
+                &broker.machine.core.turn,
                 LOG_START,
                 known(end),
                 false
@@ -302,23 +302,24 @@ mod tests {
 
     #[test]
     fn a_java_master_is_queried_for_each_queue() {
-        let mut bench = slave();
-        let now = bench.now.steady;
-        bench.machine.core.ha.queue_ends.require_ends(&bench.machine.core.turn, now, LOG_START, None, false);
-        take_request(&mut bench);
-        response(&mut bench, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));
-        let exchange = |bench: &mut Bench, code: i32, fields: &[(&str, &str)], body: &str| {
-            assert_eq!(take_request(bench).map(|command| command.code), Some(code));
-            response(bench, Ok(command(response::SUCCESS, fields, body.to_owned())))
+        let mut broker = slave();
+        let now = broker.now.steady;
+        broker.machine.core.ha.queue_ends.require_ends(&broker.machine.core.turn, now, LOG_START, None, false);
+        take_request(&mut broker);
+        response(&mut broker, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));
+        let exchange = |broker: &mut TestBroker, code: i32, fields: &[(&str, &str)], body: &str| {
+            assert_eq!(take_request(broker).map(|command| command.code), Some(code));
+            response(broker, Ok(command(response::SUCCESS, fields, body.to_owned())))
         };
         let info = r#"{"table":{"commitLogMaxOffset":"900","dispatchBehindBytes":"100"}}"#;
-        exchange(&mut bench, request::GET_BROKER_RUNTIME_INFO, &[], info);
+        exchange(&mut broker, request::GET_BROKER_RUNTIME_INFO, &[], info);
         let topics = r#"{"topicConfigTable":{"T":{"readQueueNums":2,"writeQueueNums":1},"U":{"readQueueNums":0,"writeQueueNums":1}}}"#;
-        exchange(&mut bench, request::GET_ALL_TOPIC_CONFIG, &[], topics);
+        exchange(&mut broker, request::GET_ALL_TOPIC_CONFIG, &[], topics);
         // The responses are for U's queue, then for T's queues 1 and 0.
-        let learned = ["0", "40", "7"].map(|end| exchange(&mut bench, request::GET_MAX_OFFSET, &[("offset", end)], ""));
+        let adopted =
+            ["0", "40", "7"].map(|end| exchange(&mut broker, request::GET_MAX_OFFSET, &[("offset", end)], ""));
         let ends = BTreeMap::from([("T".to_owned(), BTreeMap::from([(0, 7), (1, 40)]))]);
-        assert_eq!(learned, [None, None, Some(QueueEnds { ends, position: 800 })]);
-        assert_eq!(take_request(&mut bench), None);
+        assert_eq!(adopted, [None, None, Some(QueueEnds { ends, position: 800 })]);
+        assert_eq!(take_request(&mut broker), None);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::links::ReplicationLinks;
-use crate::broker::testing::{Bench, command, send_fields};
+use crate::broker::testing::{TestBroker, command, send_fields};
 use crate::protocol::body::stats::HaRuntimeInfo;
 use crate::protocol::codes::request::*;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
@@ -14,23 +14,23 @@ use crate::protocol::json;
 use crate::replication::LinkEvent;
 use crate::replication::progress::{Replica, Session, SessionId};
 
-fn master(config: &str) -> Bench {
-    let mut bench = Bench::with(&format!("brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 3\n{config}"));
-    bench.create_topic("t");
-    bench
+fn master(config: &str) -> TestBroker {
+    let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 3\n{config}"));
+    broker.create_topic("t");
+    broker
 }
 
-fn send(bench: &mut Bench, properties: &str) -> RequestId {
-    bench.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", properties), "x"))
+fn send(broker: &mut TestBroker, properties: &str) -> RequestId {
+    broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", properties), "x"))
 }
 
-fn end(bench: &Bench) -> PhysicalOffset {
-    bench.machine.core.turn.view.log_range().1
+fn end(broker: &TestBroker) -> PhysicalOffset {
+    broker.machine.core.turn.view.log_range().1
 }
 
 /// Opens the link of a follower that already has the whole log.
-fn open_link(bench: &mut Bench, session: u64, broker: i64) {
-    let end = end(bench);
+fn open_link(test_broker: &mut TestBroker, session: u64, broker: i64) {
+    let end = end(test_broker);
     let info = Session {
         replica: Replica::Broker(BrokerId(broker)),
         remote: None,
@@ -39,112 +39,112 @@ fn open_link(bench: &mut Bench, session: u64, broker: i64) {
         acknowledged: end,
         term: None,
     };
-    let open_link = LinkEvent::Opened { session: SessionId(session), info, traffic: Arc::default() };
-    bench.event(Event::Replication(open_link));
+    let open_link = LinkEvent::FollowerOpened { session: SessionId(session), info, traffic: Arc::default() };
+    test_broker.handle_event(Event::Replication(open_link));
 }
 
-fn report_offset(bench: &mut Bench, session: u64, end: PhysicalOffset) {
-    bench.event(Event::Replication(LinkEvent::Reported { session: SessionId(session), end }));
+fn report_offset(broker: &mut TestBroker, session: u64, end: PhysicalOffset) {
+    broker.handle_event(Event::Replication(LinkEvent::Reported { session: SessionId(session), end }));
 }
 
-fn code(bench: &mut Bench, id: RequestId) -> Option<i32> {
-    bench.answer(id).map(|response| response.code)
+fn code(broker: &mut TestBroker, id: RequestId) -> Option<i32> {
+    broker.take_response(id).map(|response| response.code)
 }
 
 #[test]
 fn a_send_waits_for_the_configured_number_of_replicas() {
-    let mut bench = master("inSyncReplicas = 3");
-    open_link(&mut bench, 1, 1);
-    open_link(&mut bench, 2, 2);
-    let (waiting_send, no_wait_send) = (send(&mut bench, ""), send(&mut bench, "WAIT\u{1}false\u{2}"));
-    let log_end = end(&bench);
-    assert_eq!((code(&mut bench, waiting_send), code(&mut bench, no_wait_send)), (None, Some(0)));
-    report_offset(&mut bench, 1, log_end);
-    assert_eq!(code(&mut bench, waiting_send), None);
+    let mut broker = master("inSyncReplicas = 3");
+    open_link(&mut broker, 1, 1);
+    open_link(&mut broker, 2, 2);
+    let (waiting_send, no_wait_send) = (send(&mut broker, ""), send(&mut broker, "WAIT\u{1}false\u{2}"));
+    let log_end = end(&broker);
+    assert_eq!((code(&mut broker, waiting_send), code(&mut broker, no_wait_send)), (None, Some(0)));
+    report_offset(&mut broker, 1, log_end);
+    assert_eq!(code(&mut broker, waiting_send), None);
     // A second link of the same follower does not count as a third replica.
-    open_link(&mut bench, 3, 1);
-    report_offset(&mut bench, 3, log_end);
-    assert_eq!(code(&mut bench, waiting_send), None);
-    report_offset(&mut bench, 2, log_end);
-    assert_eq!(code(&mut bench, waiting_send), Some(0));
+    open_link(&mut broker, 3, 1);
+    report_offset(&mut broker, 3, log_end);
+    assert_eq!(code(&mut broker, waiting_send), None);
+    report_offset(&mut broker, 2, log_end);
+    assert_eq!(code(&mut broker, waiting_send), Some(0));
 }
 
 #[test]
 fn a_slave_timeout_leaves_the_message_stored_and_visible() {
-    let mut bench = master("inSyncReplicas = 2\nslaveTimeout = 3000");
-    let late = send(&mut bench, "");
-    bench.pass(2_000);
-    let later = send(&mut bench, "");
-    bench.pass(999);
-    assert_eq!(code(&mut bench, late), None);
-    bench.pass(1);
-    assert_eq!((code(&mut bench, late), code(&mut bench, later)), (Some(12), None));
-    assert_eq!(bench.machine.core.turn.view.queue_range("t", crate::protocol::ids::QueueId(0)).max.0, 2);
-    open_link(&mut bench, 1, 1);
-    assert_eq!(code(&mut bench, later), Some(0), "a send that timed out does not block later sends");
+    let mut broker = master("inSyncReplicas = 2\nslaveTimeout = 3000");
+    let late = send(&mut broker, "");
+    broker.advance_millis(2_000);
+    let later = send(&mut broker, "");
+    broker.advance_millis(999);
+    assert_eq!(code(&mut broker, late), None);
+    broker.advance_millis(1);
+    assert_eq!((code(&mut broker, late), code(&mut broker, later)), (Some(12), None));
+    assert_eq!(broker.machine.core.turn.view.queue_range("t", crate::protocol::ids::QueueId(0)).max.0, 2);
+    open_link(&mut broker, 1, 1);
+    assert_eq!(code(&mut broker, later), Some(0), "a send that timed out does not block later sends");
 }
 
 #[test]
 fn by_default_a_send_waits_for_no_slave() {
-    let mut bench = master("");
-    let id = send(&mut bench, "");
-    assert_eq!(code(&mut bench, id), Some(0));
+    let mut broker = master("");
+    let id = send(&mut broker, "");
+    assert_eq!(code(&mut broker, id), Some(0));
 }
 
 #[test]
 fn a_replicated_send_also_waits_for_the_flush() {
-    let mut bench = master("inSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"");
-    open_link(&mut bench, 1, 1);
-    bench.jobs_run = false;
-    let id = send(&mut bench, "");
-    let log_end = end(&bench);
-    report_offset(&mut bench, 1, log_end);
-    assert_eq!(code(&mut bench, id), None);
-    bench.jobs_run = true;
-    bench.pass(1);
-    assert_eq!(code(&mut bench, id), Some(0));
+    let mut broker = master("inSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"");
+    open_link(&mut broker, 1, 1);
+    broker.store_jobs_enabled = false;
+    let id = send(&mut broker, "");
+    let log_end = end(&broker);
+    report_offset(&mut broker, 1, log_end);
+    assert_eq!(code(&mut broker, id), None);
+    broker.store_jobs_enabled = true;
+    broker.advance_millis(1);
+    assert_eq!(code(&mut broker, id), Some(0));
 }
 
 #[test]
 fn ha_status_and_metrics_report_slave_progress() {
-    let mut bench = master("inSyncReplicas = 2\nhaMaxGapNotInSync = 100");
-    open_link(&mut bench, 1, 1);
-    let initial_end = end(&bench);
-    send(&mut bench, "");
-    let log_end = end(&bench);
-    let ha_status = |bench: &mut Bench| {
-        let response = bench.ask(GET_BROKER_HA_STATUS, &[], "");
+    let mut broker = master("inSyncReplicas = 2\nhaMaxGapNotInSync = 100");
+    open_link(&mut broker, 1, 1);
+    let initial_end = end(&broker);
+    send(&mut broker, "");
+    let log_end = end(&broker);
+    let ha_status = |broker: &mut TestBroker| {
+        let response = broker.call(GET_BROKER_HA_STATUS, &[], "");
         let status = json::from_java::<HaRuntimeInfo>(&response.body.to_bytes()).unwrap();
         let slave = &status.ha_connection_info[0];
         (status.master_commit_log_max_offset, status.in_sync_slave_nums, slave.slave_ack_offset, slave.in_sync)
     };
-    assert_eq!(ha_status(&mut bench), (log_end.0, 0, initial_end.0, false));
-    report_offset(&mut bench, 1, log_end);
-    assert_eq!(ha_status(&mut bench), (log_end.0, 1, log_end.0, true));
-    let snapshot = bench.snapshot();
+    assert_eq!(ha_status(&mut broker), (log_end.0, 0, initial_end.0, false));
+    report_offset(&mut broker, 1, log_end);
+    assert_eq!(ha_status(&mut broker), (log_end.0, 1, log_end.0, true));
+    let snapshot = broker.snapshot();
     assert_eq!((snapshot.replicas_in_sync, snapshot.replica_lags), (1, [("1".to_owned(), 0)].into()));
 }
 
 /// Returns the expected number of followers and the lag of each.
-fn replica_lags(bench: &mut Bench) -> (usize, Vec<(String, i64)>) {
-    let snapshot = bench.snapshot();
+fn replica_lags(broker: &mut TestBroker) -> (usize, Vec<(String, i64)>) {
+    let snapshot = broker.snapshot();
     (snapshot.replicas_expected, snapshot.replica_lags.into_iter().collect())
 }
 
 #[test]
 fn the_lag_of_a_disconnected_follower_keeps_growing() {
-    let mut bench = master("");
-    assert_eq!(replica_lags(&mut bench), (2, vec![]), "the expected number comes from totalReplicas");
-    open_link(&mut bench, 1, 1);
-    let initial_end = end(&bench);
-    bench.event(Event::Replication(LinkEvent::Closed { session: SessionId(1) }));
-    send(&mut bench, "");
-    let lag = end(&bench) - initial_end;
-    assert_eq!(replica_lags(&mut bench), (2, vec![("1".to_owned(), lag)]));
-    open_link(&mut bench, 2, 1);
-    open_link(&mut bench, 3, 2);
-    open_link(&mut bench, 4, 3);
-    assert_eq!(replica_lags(&mut bench), (3, ["1", "2", "3"].map(|id| (id.to_owned(), 0)).into()));
+    let mut broker = master("");
+    assert_eq!(replica_lags(&mut broker), (2, vec![]), "the expected number comes from totalReplicas");
+    open_link(&mut broker, 1, 1);
+    let initial_end = end(&broker);
+    broker.handle_event(Event::Replication(LinkEvent::FollowerClosed { session: SessionId(1) }));
+    send(&mut broker, "");
+    let lag = end(&broker) - initial_end;
+    assert_eq!(replica_lags(&mut broker), (2, vec![("1".to_owned(), lag)]));
+    open_link(&mut broker, 2, 1);
+    open_link(&mut broker, 3, 2);
+    open_link(&mut broker, 4, 3);
+    assert_eq!(replica_lags(&mut broker), (3, ["1", "2", "3"].map(|id| (id.to_owned(), 0)).into()));
 }
 
 #[test]
@@ -158,37 +158,37 @@ fn a_java_slave_on_a_new_host_replaces_the_disconnected_one() {
 
 #[test]
 fn a_metadata_change_succeeds_even_if_a_slow_slave_does_not_confirm_it() {
-    let mut bench = master("inSyncReplicas = 2\nslaveTimeout = 10000");
+    let mut broker = master("inSyncReplicas = 2\nslaveTimeout = 10000");
     let names = ["brokerId", "life", "topics", "groups", "consumerOffsets", "delayOffsets", "waitMillis"];
     let watch = names.map(|name| (name, if name == "brokerId" { "1" } else { "0" }));
-    bench.send(command(crate::protocol::codes::own::WATCH_TABLES, &watch, ""));
-    let change = |bench: &mut Bench, request: i32, fields: &[(&str, &str)], body: &'static str| {
-        let id = bench.send(command(request, fields, body));
-        bench.pass(2_999);
-        let before = code(bench, id);
-        bench.pass(1);
-        (before, code(bench, id))
+    broker.send(command(crate::protocol::codes::own::WATCH_TABLES, &watch, ""));
+    let change = |broker: &mut TestBroker, request: i32, fields: &[(&str, &str)], body: &'static str| {
+        let id = broker.send(command(request, fields, body));
+        broker.advance_millis(2_999);
+        let before = code(broker, id);
+        broker.advance_millis(1);
+        (before, code(broker, id))
     };
     let topic = crate::broker::testing::topic_fields("new");
-    assert_eq!(change(&mut bench, UPDATE_AND_CREATE_TOPIC, &topic, ""), (None, Some(0)));
-    assert_eq!(change(&mut bench, DELETE_TOPIC_IN_BROKER, &[("topic", "new")], ""), (None, Some(0)));
+    assert_eq!(change(&mut broker, UPDATE_AND_CREATE_TOPIC, &topic, ""), (None, Some(0)));
+    assert_eq!(change(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "new")], ""), (None, Some(0)));
     let group = r#"{"groupName":"g"}"#;
-    assert_eq!(change(&mut bench, UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group), (None, Some(0)));
+    assert_eq!(change(&mut broker, UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group), (None, Some(0)));
 }
 
 #[test]
 fn a_stopping_master_waits_briefly_for_in_sync_slaves() {
-    let mut bench = master("");
-    open_link(&mut bench, 1, 1);
-    send(&mut bench, "");
-    let end = end(&bench);
-    bench.machine.core.begin_ha_shutdown(bench.now);
-    assert!(!bench.machine.core.may_stop(), "the slave may be the next master");
-    report_offset(&mut bench, 1, end);
-    assert!(bench.machine.core.may_stop());
+    let mut broker = master("");
+    open_link(&mut broker, 1, 1);
+    send(&mut broker, "");
+    let end = end(&broker);
+    broker.machine.core.begin_ha_shutdown(broker.now);
+    assert!(!broker.machine.core.may_stop(), "the slave may be the next master");
+    report_offset(&mut broker, 1, end);
+    assert!(broker.machine.core.may_stop());
 
-    send(&mut bench, "");
-    assert!(!bench.machine.core.may_stop());
-    bench.pass(2_000);
-    assert!(bench.machine.core.may_stop());
+    send(&mut broker, "");
+    assert!(!broker.machine.core.may_stop());
+    broker.advance_millis(2_000);
+    assert!(broker.machine.core.may_stop());
 }

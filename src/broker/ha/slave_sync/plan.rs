@@ -96,7 +96,7 @@ struct TableProgress {
     due: Duration,
     /// When the table was last fetched.
     fetched_at: Duration,
-    bytes: usize,
+    last_fetch_bytes: usize,
     failures: u32,
     /// The version that was fetched last, for tables that are fetched in pages.
     version: Option<DataVersion>,
@@ -153,7 +153,7 @@ impl SyncPlan {
                 // Offsets change constantly, so their fetches are rate-limited. The larger the response, the longer the
                 // pause.
                 Table::ConsumerOffsets | Table::DelayOffsets => {
-                    now.max(progress.fetched_at + poll_interval(progress.bytes) / 10)
+                    now.max(progress.fetched_at + poll_interval(progress.last_fetch_bytes) / 10)
                 }
             };
             progress.due = progress.due.min(due);
@@ -205,7 +205,7 @@ impl SyncPlan {
             Ok(PageResult::Complete(fetched)) => {
                 let pages = std::mem::take(&mut progress.pages);
                 progress.failures = 0;
-                (progress.fetched_at, progress.bytes) = (now, pages.bytes);
+                (progress.fetched_at, progress.last_fetch_bytes) = (now, pages.bytes);
                 progress.due = now + if self.watch.is_active() { PERIOD_MAX } else { poll_interval(pages.bytes) };
                 self.watch.fetched(table);
                 fetched.map_or(Outcome::Continue, Outcome::Fetched)

@@ -104,7 +104,7 @@ impl SlaveSyncTask {
     /// Fetches the tables of one master until the actor ends.
     async fn sync_tables(&self, master: Option<&str>) {
         let Some(master) = master else { return std::future::pending().await };
-        let id = self.log.borrow().controller_mode.map_or(self.id, |controlled| controlled.id);
+        let id = self.log.borrow().controller_mode.map_or(self.id, |state| state.id);
         let mut plan = SyncPlan::new(id, self.clock.monotonic());
         let (mut watch, mut log, mut contacts_at_failure) = (None, self.log.clone(), 0);
         let (mut is_acting, mut has_unsaved) = (self.is_acting.clone(), false);

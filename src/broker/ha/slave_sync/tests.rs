@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::plan::{Fetched, Outcome, SyncPlan, Table};
 use crate::broker::engine::event::Event;
-use crate::broker::testing::{Bench, shown};
+use crate::broker::testing::{TestBroker, response_parts};
 use crate::protocol::body::topic::{TopicConfig, TopicConfigList};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -16,20 +16,20 @@ use crate::protocol::ids::{BrokerId, QueueId, QueueOffset};
 use crate::protocol::json;
 
 /// A master backed by a real broker core, whose tables are set up with ordinary requests.
-struct Master(Bench);
+struct Master(TestBroker);
 
 impl Master {
     fn new() -> Master {
-        Master(Bench::new())
+        Master(TestBroker::new())
     }
 
     fn respond(&mut self, request: Command) -> Command {
         let id = self.0.send(request);
-        self.0.answer(id).expect("the master responds at once")
+        self.0.take_response(id).expect("the master responds at once")
     }
 
     fn request(&mut self, code: i32, fields: &[(&str, &str)], body: &str) -> Command {
-        self.0.ask(code, fields, body)
+        self.0.call(code, fields, body)
     }
 
     fn create_topics(&mut self, topics: std::ops::Range<usize>) {
@@ -160,21 +160,21 @@ fn a_large_table_is_polled_less_often() {
     check(16 << 20, 60);
 }
 
-fn slave() -> Bench {
-    Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1")
+fn slave() -> TestBroker {
+    TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1")
 }
 
 /// Fetches all tables of the master and passes them to the slave.
-fn sync_tables(master: &mut Master, slave: &mut Bench) {
+fn sync_tables(master: &mut Master, slave: &mut TestBroker) {
     for fetched in fetch_due(&mut SyncPlan::new(BrokerId(1), Duration::ZERO), 0, |request| Ok(master.respond(request)))
     {
-        slave.event(Event::MetadataFetched(fetched));
+        slave.handle_event(Event::MetadataFetched(fetched));
     }
 }
 
 /// Returns a broker's responses to the requests for its topics, groups and consumer offsets.
-fn table_responses(bench: &mut Bench) -> Vec<(i32, String, String)> {
-    [21, 201, 43].map(|code| shown(&bench.ask(code, &[], ""))).into()
+fn table_responses(broker: &mut TestBroker) -> Vec<(i32, String, String)> {
+    [21, 201, 43].map(|code| response_parts(&broker.call(code, &[], ""))).into()
 }
 
 #[test]
@@ -185,9 +185,9 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
         let body = format!(r#"{{"groupName":"{name}","retryMaxTimes":3}}"#);
         assert_eq!(master.request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body).code, 0);
     };
-    let commit = |bench: &mut Bench, topic: &str, group: &str, offset: &str| {
+    let commit = |broker: &mut TestBroker, topic: &str, group: &str, offset: &str| {
         let fields = [("consumerGroup", group), ("topic", topic), ("queueId", "1"), ("commitOffset", offset)];
-        assert_eq!(bench.ask(request::UPDATE_CONSUMER_OFFSET, &fields, "").code, 0);
+        assert_eq!(broker.call(request::UPDATE_CONSUMER_OFFSET, &fields, "").code, 0);
     };
     group(&mut master, "g");
     group(&mut master, "h");
@@ -201,11 +201,12 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
     commit(&mut slave, "T0002", "g", "7");
     assert_eq!(master.request(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T0001")], "").code, 0);
     assert_eq!(master.request(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "h")], "").code, 0);
-    slave.outside.clear();
+    slave.recorded_actions.clear();
     sync_tables(&mut master, &mut slave);
     assert_eq!(table_responses(&mut slave)[..2], table_responses(&mut master.0)[..2]);
-    let offset =
-        |slave: &Bench, topic: &str, group: &str| slave.machine.core.consumption.offsets.get(topic, group, QueueId(1));
+    let offset = |slave: &TestBroker, topic: &str, group: &str| {
+        slave.machine.core.consumption.offsets.get(topic, group, QueueId(1))
+    };
     let got = [("T0000", "g"), ("T0001", "h"), ("T0002", "g")].map(|(topic, group)| offset(&slave, topic, group));
     assert_eq!(got, [Some(QueueOffset(5)), None, Some(QueueOffset(7))]);
 
@@ -218,15 +219,16 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
 fn a_slave_rejects_changes_to_its_tables() {
     let mut slave = slave();
     let before = table_responses(&mut slave);
-    let refused = |slave: &mut Bench, code: i32, fields: &[(&str, &str)]| shown(&slave.ask(code, fields, "")).0;
+    let refused =
+        |slave: &mut TestBroker, code: i32, fields: &[(&str, &str)]| response_parts(&slave.call(code, fields, "")).0;
     assert_eq!(refused(&mut slave, request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")]), 1);
     assert_eq!(refused(&mut slave, request::UPDATE_AND_CREATE_TOPIC, &[]), 1);
     assert_eq!(refused(&mut slave, request::INVOKE_BROKER_TO_RESET_OFFSET, &[]), 1);
     assert_eq!(refused(&mut slave, request::CONSUMER_SEND_MSG_BACK, &[]), 1);
-    let (code, remark, _) = shown(&slave.ask(request::SEND_MESSAGE_V2, &[], ""));
+    let (code, remark, _) = response_parts(&slave.call(request::SEND_MESSAGE_V2, &[], ""));
     assert_eq!(code, 14);
     assert!(remark.starts_with("service not available now"), "{remark}");
-    slave.beat(1, "g", &["T"]);
+    slave.heartbeat(1, "g", &["T"]);
     assert_eq!(table_responses(&mut slave), before);
 }
 
@@ -240,7 +242,7 @@ fn responses_have_the_format_that_a_java_slave_parses() {
         let response = master.request(code, fields, "");
         let total_field = if code == 21 { "totalTopicNum" } else { "totalGroupNum" };
         assert_eq!((response.code, response.ext.get(total_field)), (0, total));
-        let (_, _, body) = shown(&response);
+        let (_, _, body) = response_parts(&response);
         for part in expected {
             assert!(body.contains(part), "{part} is not in {body}");
         }
@@ -272,8 +274,8 @@ fn a_slave_that_watches_fetches_what_has_changed() {
         let request = plan.watch(at).expect("all tables were fetched, so a watch is due");
         let id = master.0.send(request);
         change(master);
-        master.0.pass(200);
-        plan.on_watch_response(at, master.0.answer(id));
+        master.0.advance_millis(200);
+        plan.on_watch_response(at, master.0.take_response(id));
         let fetched = fetch_due(plan, now, |request| Ok(master.respond(request)));
         let mut table_sizes: Vec<Table> = table_sizes(&fetched).into_iter().map(|(table, _)| table).collect();
         table_sizes.sort_unstable();
@@ -283,8 +285,11 @@ fn a_slave_that_watches_fetches_what_has_changed() {
     // fetched a tenth of a second later.
     assert_eq!(watch(&mut plan, &mut master, &|_| {}), []);
     assert_eq!(watch(&mut plan, &mut master, &|master| master.create_topics(1..2)), [Table::Topics]);
-    assert_eq!(watch(&mut plan, &mut master, &|master| master.0.commit("T0001", "g", 1)), [Table::ConsumerOffsets]);
-    assert_eq!(watch(&mut plan, &mut master, &|master| master.0.pass(10_000)), []);
+    assert_eq!(
+        watch(&mut plan, &mut master, &|master| master.0.commit_offset("T0001", "g", 1)),
+        [Table::ConsumerOffsets]
+    );
+    assert_eq!(watch(&mut plan, &mut master, &|master| master.0.advance_millis(10_000)), []);
     assert_eq!(plan.next_table_due(), Duration::from_secs(61), "tables are also polled once a minute");
     plan.on_stopped_acting(Duration::from_secs(5));
     let again = fetch_due(&mut plan, 5, |request| Ok(master.respond(request)));
@@ -299,7 +304,7 @@ fn a_slave_that_watches_fetches_what_has_changed() {
 #[test]
 fn topic_creation_on_a_sync_master_waits_for_its_slave() {
     let config = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2";
-    let mut master = Master(Bench::with(config));
+    let mut master = Master(TestBroker::with_config(config));
     let create = |name: &str| {
         crate::broker::testing::command(
             request::UPDATE_AND_CREATE_TOPIC,
@@ -308,7 +313,7 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
         )
     };
     let alone = master.0.send(create("A"));
-    assert_eq!(master.0.answer(alone).map(|answer| answer.code), Some(0), "no slave is connected");
+    assert_eq!(master.0.take_response(alone).map(|answer| answer.code), Some(0), "no slave is connected");
 
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
     fetch_due(&mut plan, 0, |request| Ok(master.respond(request)));
@@ -316,22 +321,22 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
         master.0.send(plan.watch(Duration::from_secs(second)).expect("all tables were fetched, so a watch is due"))
     };
     let finish_watch = |master: &mut Master, plan: &mut SyncPlan, second: u64, id| {
-        plan.on_watch_response(Duration::from_secs(second), master.0.answer(id));
+        plan.on_watch_response(Duration::from_secs(second), master.0.take_response(id));
         fetch_due(plan, second, |request| Ok(master.respond(request)));
     };
     let first = watch(&mut master, &plan, 1);
     finish_watch(&mut master, &mut plan, 1, first);
     let second = watch(&mut master, &plan, 2);
     let pending = master.0.send(create("B"));
-    assert_eq!(master.0.answer(pending), None, "the slave has not fetched the topic");
+    assert_eq!(master.0.take_response(pending), None, "the slave has not fetched the topic");
     finish_watch(&mut master, &mut plan, 2, second);
-    assert_eq!(master.0.answer(pending), None, "the slave has not confirmed the topic");
+    assert_eq!(master.0.take_response(pending), None, "the slave has not confirmed the topic");
     watch(&mut master, &plan, 3);
-    assert_eq!(master.0.answer(pending).map(|answer| answer.code), Some(0));
+    assert_eq!(master.0.take_response(pending).map(|answer| answer.code), Some(0));
 
     let late = master.0.send(create("C"));
-    master.0.pass(3_000);
-    let late = shown(&master.0.answer(late).expect("a response after slaveTimeout"));
+    master.0.advance_millis(3_000);
+    let late = response_parts(&master.0.take_response(late).expect("a response after slaveTimeout"));
     assert_eq!(late.0, 0, "the topic is created even without the slave's confirmation: {late:?}");
     assert!(master.0.machine.core.metadata.topics.get("C").is_some());
 }

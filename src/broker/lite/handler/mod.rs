@@ -89,7 +89,10 @@ pub(in crate::broker) fn request(
         request::CHANGE_MESSAGE_INVISIBLETIME => Ok(lite.change_invisible_time(context, command)?.into()),
         _ => {
             let changes = body::decode_body::<LiteSubscriptions>(command)?.subscription_set;
-            lite.subscribe(context, SubscriptionRequest { to, connection, changes, start_offsets: Vec::new() });
+            lite.subscribe(
+                context,
+                SubscriptionRequest { request_id: to, connection, changes, start_offsets: Vec::new() },
+            );
             Ok(Outcome::Deferred)
         }
     }
@@ -103,7 +106,7 @@ fn check_poll(
 ) -> Result<(LiteConsumer, LitePoll), Error> {
     let LiteContext { turn, catalogue, .. } = context;
     let (topic, config) = attributes::parent_topic(catalogue, header.topic)?;
-    let group = LiteGroup::bound_to(catalogue, header.consumer_group, topic)?;
+    let group = LiteGroup::find_bound_to(catalogue, header.consumer_group, topic)?;
     if !perm::is_readable(i32::from(turn.config.requests.permission)) {
         return Err(Error::BrokerNotReadable { broker: turn.config.addresses.client.to_string() });
     }
@@ -120,13 +123,13 @@ fn check_poll(
         });
     }
     let poll = LitePoll {
-        to,
+        request_id: to,
         connection,
         topic: Arc::clone(topic),
         messages_max,
         invisible_millis: header.invisible_time,
         deadline: turn.time.steady.plus(header.poll_time.min(POLL_MILLIS_MAX)),
-        attempt: header.attempt_id.filter(|id| !id.is_empty()).map(str::to_owned),
+        attempt_id: header.attempt_id.filter(|id| !id.is_empty()).map(str::to_owned),
     };
     Ok((LiteConsumer { group: Arc::clone(group.name), client: header.client_id.into() }, poll))
 }
@@ -183,7 +186,7 @@ pub(in crate::broker) fn on_read_result(
         ReadOutcome::InheritedAck(ack, is_same_message) => lite.acknowledge_inherited(context, ack, is_same_message),
         ReadOutcome::Response(to, response) => context.effects.push(LiteEffect::Reply { to, response: *response }),
         ReadOutcome::Subscription(request) if lite.is_serving => lite.subscribe(context, request),
-        ReadOutcome::Subscription(SubscriptionRequest { to, .. }) => {
+        ReadOutcome::Subscription(SubscriptionRequest { request_id: to, .. }) => {
             context.effects.push(LiteEffect::Reply { to, response: not_serving_error(context.turn).to_response() });
         }
         ReadOutcome::Reset(search, result) => {

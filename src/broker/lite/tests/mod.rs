@@ -23,7 +23,7 @@ use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::offsets::ConsumerOffsets;
-use crate::broker::testing::{Bench, command, send_fields, topic_fields};
+use crate::broker::testing::{TestBroker, command, send_fields, topic_fields};
 use crate::config::Role;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -34,21 +34,21 @@ use crate::store::{LITE_DELETIONS, LiteDeletion, ReadMode};
 
 /// A broker, and the newest receipt handle that its clients hold for each message.
 struct LiteFixture {
-    bench: Bench,
+    broker: TestBroker,
     handles: BTreeMap<String, String>,
 }
 
 impl Deref for LiteFixture {
-    type Target = Bench;
+    type Target = TestBroker;
 
-    fn deref(&self) -> &Bench {
-        &self.bench
+    fn deref(&self) -> &TestBroker {
+        &self.broker
     }
 }
 
 impl DerefMut for LiteFixture {
-    fn deref_mut(&mut self) -> &mut Bench {
-        &mut self.bench
+    fn deref_mut(&mut self) -> &mut TestBroker {
+        &mut self.broker
     }
 }
 
@@ -57,45 +57,45 @@ const EXCLUSIVE: &str = r#","+lite.sub.model":"Exclusive""#;
 const WILDCARD: &str = r#","+lite.sub.wildcard":"true""#;
 
 /// Creates a broker with topic `t`, whose lite topics expire after a minute, and group `g` with the extra `attributes`.
-fn bench(config_lines: &str, attributes: &str) -> LiteFixture {
-    let mut bench = Bench::with(config_lines);
-    create_parent(&mut bench);
-    create_group(&mut bench, "g", attributes);
-    LiteFixture { bench, handles: BTreeMap::new() }
+fn lite_fixture(config_lines: &str, attributes: &str) -> LiteFixture {
+    let mut broker = TestBroker::with_config(config_lines);
+    create_parent(&mut broker);
+    create_group(&mut broker, "g", attributes);
+    LiteFixture { broker, handles: BTreeMap::new() }
 }
 
-fn create_group(bench: &mut Bench, name: &str, attributes: &str) {
+fn create_group(broker: &mut TestBroker, name: &str, attributes: &str) {
     let group = format!(r#"{{"groupName":"{name}","attributes":{{"+lite.bind.topic":"t"{attributes}}}}}"#);
-    assert_eq!(bench.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
+    assert_eq!(broker.call(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
 }
 
-fn create_parent(bench: &mut Bench) {
+fn create_parent(broker: &mut TestBroker) {
     let mut fields = topic_fields("t");
     fields.push(("attributes", "+message.type=LITE,+lite.topic.expiration=1"));
-    assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
+    assert_eq!(broker.call(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
 }
 
 /// Sends one message per letter in `names`. The letter is both the lite topic and the body.
-fn send(bench: &mut Bench, names: &str) -> Vec<i32> {
+fn send(broker: &mut TestBroker, names: &str) -> Vec<i32> {
     names
         .chars()
-        .map(|name| bench.produce("t", 1, &name.to_string(), &format!("__LITE_TOPIC\u{1}{name}")).code)
+        .map(|name| broker.produce("t", 1, &name.to_string(), &format!("__LITE_TOPIC\u{1}{name}")).code)
         .collect()
 }
 
-fn subscribe(bench: &mut Bench, client: &str, action: &str, names: &str, extra: &str) -> i32 {
+fn subscribe(broker: &mut TestBroker, client: &str, action: &str, names: &str, extra: &str) -> i32 {
     let names: Vec<String> = names.chars().map(String::from).collect();
     let subscription =
         format!(r#""action":"{action}","clientId":"{client}","group":"g","topic":"t","liteTopicSet":{names:?}"#);
-    bench
-        .ask(request::LITE_SUBSCRIPTION_CTL, &[], &format!(r#"{{"subscriptionSet":[{{{subscription}{extra}}}]}}"#))
+    broker
+        .call(request::LITE_SUBSCRIPTION_CTL, &[], &format!(r#"{{"subscriptionSet":[{{{subscription}{extra}}}]}}"#))
         .code
 }
 
-fn poll(bench: &mut Bench, client: &str, extra: &[(&str, &str)]) -> RequestId {
+fn poll(broker: &mut TestBroker, client: &str, extra: &[(&str, &str)]) -> RequestId {
     let fields =
         [("clientId", client), ("consumerGroup", "g"), ("topic", "t"), ("maxMsgNum", "32"), ("invisibleTime", "5000")];
-    bench.send(command(request::POP_LITE_MESSAGE, &[&fields, extra].concat(), ""))
+    broker.send(command(request::POP_LITE_MESSAGE, &[&fields, extra].concat(), ""))
 }
 
 /// Describes each message as its lite topic, its offset and one `+` per earlier delivery. Returns the response code if
@@ -113,7 +113,7 @@ fn describe_response(response: &Command) -> String {
 
 /// Describes the response to a poll and remembers its receipt handles.
 fn received(fixture: &mut LiteFixture, id: RequestId) -> String {
-    let response = fixture.answer(id).unwrap();
+    let response = fixture.take_response(id).unwrap();
     let (messages, time) = (describe_response(&response), response.ext.get("popTime").unwrap_or_default());
     for message in messages.split(' ') {
         fixture.handles.insert(message.replace('+', ""), format!("0 {time} 5000 999 0 b 0 0"));
@@ -132,7 +132,7 @@ fn ack_or_change_time(fixture: &mut LiteFixture, message: &str, extra: &[(&str, 
     ack_or_change_time_with_handle(fixture, message, &handle, extra)
 }
 
-fn ack_or_change_time_with_handle(bench: &mut Bench, message: &str, handle: &str, extra: &[(&str, &str)]) -> i32 {
+fn ack_or_change_time_with_handle(broker: &mut TestBroker, message: &str, handle: &str, extra: &[(&str, &str)]) -> i32 {
     let (name, offset) = message.split_at(1);
     let fields = [
         ("consumerGroup", "g"),
@@ -143,7 +143,7 @@ fn ack_or_change_time_with_handle(bench: &mut Bench, message: &str, handle: &str
         ("liteTopic", name),
     ];
     let code = if extra.is_empty() { request::ACK_MESSAGE } else { request::CHANGE_MESSAGE_INVISIBLETIME };
-    bench.ask(code, &[&fields, extra].concat(), "").code
+    broker.call(code, &[&fields, extra].concat(), "").code
 }
 
 /// Polls once and acknowledges all received messages.
@@ -155,122 +155,125 @@ fn consume(fixture: &mut LiteFixture, client: &str) -> String {
     messages
 }
 
-fn saved_offsets(bench: &Bench) -> Vec<u8> {
-    bench.machine.core.consumption.offsets.to_json()
+fn saved_offsets(broker: &TestBroker) -> Vec<u8> {
+    broker.machine.core.consumption.offsets.to_json()
 }
 
 /// Restarts the broker with its commit log and the given consumer offsets.
-fn restart(bench: &mut Bench, offsets: Vec<u8>) {
-    bench.pass(10);
-    let core = &bench.machine.core;
+fn restart(broker: &mut TestBroker, offsets: Vec<u8>) {
+    broker.advance_millis(10);
+    let core = &broker.machine.core;
     let loaded = LoadedMetadata {
         topics: Some(core.metadata.topics.to_json()),
         groups: Some(core.metadata.groups.to_json()),
         consumer_offsets: Some(offsets),
         ..LoadedMetadata::default()
     };
-    bench.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, bench.now, 8).unwrap();
+    broker.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, broker.now, 8).unwrap();
 }
 
-fn restart_cleanly(bench: &mut Bench) {
-    let offsets = saved_offsets(bench);
-    restart(bench, offsets);
+fn restart_cleanly(broker: &mut TestBroker) {
+    let offsets = saved_offsets(broker);
+    restart(broker, offsets);
 }
 
 /// The names of the lite topics in the store.
-fn stored_lite_topics(bench: &Bench) -> String {
-    bench.machine.store.view().lite_queues(None).concat().replace("%LMQ%$t$", "")
+fn stored_lite_topics(broker: &TestBroker) -> String {
+    broker.machine.store.view().lite_queues(None).concat().replace("%LMQ%$t$", "")
 }
 
-fn reset(bench: &mut Bench, time: i64, extra: &[(&str, &str)]) -> i32 {
+fn reset(broker: &mut TestBroker, time: i64, extra: &[(&str, &str)]) -> i32 {
     let time = time.to_string();
     let fields = [("topic", "t"), ("group", "g"), ("timestamp", &time), ("isForce", "true")];
-    bench.ask(request::INVOKE_BROKER_TO_RESET_OFFSET, &[&fields, extra].concat(), "").code
+    broker.call(request::INVOKE_BROKER_TO_RESET_OFFSET, &[&fields, extra].concat(), "").code
 }
 
 const POLLING_TIMEOUT: &str = "210";
 
 #[test]
 fn a_client_gets_its_own_lite_topics_in_order() {
-    let bench = &mut bench("", "");
-    send(bench, "abac");
-    subscribe(bench, "one", "COMPLETE_ADD", "ab", "");
-    assert_eq!(pop(bench, "one", &[]), "a0 a1 b0");
-    let waiting = poll(bench, "one", &[("pollTime", "3000")]);
-    send(bench, "ac");
+    let broker = &mut lite_fixture("", "");
+    send(broker, "abac");
+    subscribe(broker, "one", "COMPLETE_ADD", "ab", "");
+    assert_eq!(pop(broker, "one", &[]), "a0 a1 b0");
+    let waiting = poll(broker, "one", &[("pollTime", "3000")]);
+    send(broker, "ac");
     assert_eq!(
-        (ack_or_change_time(bench, "a1", &[]), ack_or_change_time(bench, "a9", &[]), bench.answer(waiting)),
+        (ack_or_change_time(broker, "a1", &[]), ack_or_change_time(broker, "a9", &[]), broker.take_response(waiting)),
         (0, 208, None)
     );
-    ack_or_change_time(bench, "a0", &[]);
-    assert_eq!(received(bench, waiting), "a2");
-    subscribe(bench, "one", "COMPLETE_ADD", "c", "");
-    bench.pass(5_000);
-    assert_eq!(pop(bench, "one", &[]), "c0 c1");
-    let waiting = poll(bench, "one", &[("pollTime", "3000")]);
-    bench.pass(3_000);
-    assert_eq!(received(bench, waiting), POLLING_TIMEOUT);
+    ack_or_change_time(broker, "a0", &[]);
+    assert_eq!(received(broker, waiting), "a2");
+    subscribe(broker, "one", "COMPLETE_ADD", "c", "");
+    broker.advance_millis(5_000);
+    assert_eq!(pop(broker, "one", &[]), "c0 c1");
+    let waiting = poll(broker, "one", &[("pollTime", "3000")]);
+    broker.advance_millis(3_000);
+    assert_eq!(received(broker, waiting), POLLING_TIMEOUT);
 }
 
 #[test]
 fn unacknowledged_messages_are_redelivered() {
-    let bench = &mut bench("", "");
+    let broker = &mut lite_fixture("", "");
     for client in ["one", "two"] {
-        subscribe(bench, client, "PARTIAL_ADD", "a", "");
+        subscribe(broker, client, "PARTIAL_ADD", "a", "");
     }
-    send(bench, "aa");
-    assert_eq!(["1", "1", "2"].map(|id| pop(bench, "one", &[("attemptId", id)])), ["a0 a1", "a0 a1", POLLING_TIMEOUT]);
-    ack_or_change_time(bench, "a0", &[]);
-    ack_or_change_time(bench, "a1", &[("invisibleTime", "8000")]);
+    send(broker, "aa");
+    assert_eq!(["1", "1", "2"].map(|id| pop(broker, "one", &[("attemptId", id)])), ["a0 a1", "a0 a1", POLLING_TIMEOUT]);
+    ack_or_change_time(broker, "a0", &[]);
+    ack_or_change_time(broker, "a1", &[("invisibleTime", "8000")]);
     assert_eq!(
-        ack_or_change_time(bench, "a1", &[("invisibleTime", "0"), ("exactHandle", "true")]),
+        ack_or_change_time(broker, "a1", &[("invisibleTime", "0"), ("exactHandle", "true")]),
         208,
         "not its newest handle"
     );
-    let waiting = poll(bench, "two", &[("pollTime", "20000")]);
-    bench.pass(7_999);
-    assert_eq!(bench.answer(waiting), None);
-    bench.pass(1);
-    assert_eq!(received(bench, waiting), "a1+");
-    ack_or_change_time(bench, "a1", &[("invisibleTime", "0"), ("suspend", "true")]);
-    assert_eq!(pop(bench, "one", &[]), "a1+", "a suspension does not count");
+    let waiting = poll(broker, "two", &[("pollTime", "20000")]);
+    broker.advance_millis(7_999);
+    assert_eq!(broker.take_response(waiting), None);
+    broker.advance_millis(1);
+    assert_eq!(received(broker, waiting), "a1+");
+    ack_or_change_time(broker, "a1", &[("invisibleTime", "0"), ("suspend", "true")]);
+    assert_eq!(pop(broker, "one", &[]), "a1+", "a suspension does not count");
 }
 
 #[test]
 fn wildcard_group_receives_all_lite_topics_round_robin() {
-    let bench = &mut bench("", WILDCARD);
-    send(bench, "aab");
-    assert_eq!(["PARTIAL_ADD", "COMPLETE_ADD"].map(|action| subscribe(bench, "one", action, "", "")), [604, 0]);
-    send(bench, "c");
+    let broker = &mut lite_fixture("", WILDCARD);
+    send(broker, "aab");
+    assert_eq!(["PARTIAL_ADD", "COMPLETE_ADD"].map(|action| subscribe(broker, "one", action, "", "")), [604, 0]);
+    send(broker, "c");
     for expected in ["a0", "b0", "c0", "a1"] {
-        assert_eq!(pop(bench, "one", &[("maxMsgNum", "1")]), expected);
-        ack_or_change_time(bench, expected, &[]);
+        assert_eq!(pop(broker, "one", &[("maxMsgNum", "1")]), expected);
+        ack_or_change_time(broker, expected, &[]);
     }
 }
 
 #[test]
 fn last_subscriber_owns_the_lite_topic_in_an_exclusive_group() {
-    let bench = &mut bench("", EXCLUSIVE);
-    send(bench, "aaa");
-    subscribe(bench, "one", "PARTIAL_ADD", "a", "");
-    bench.outside.clear();
-    subscribe(bench, "two", "PARTIAL_ADD", "a", r#","offsetOption":{"type":"TAIL_N","value":2}"#);
-    let [Action::NotifyClient { command, .. }] = &bench.outside[..] else { panic!("{:?}", bench.outside) };
+    let broker = &mut lite_fixture("", EXCLUSIVE);
+    send(broker, "aaa");
+    subscribe(broker, "one", "PARTIAL_ADD", "a", "");
+    broker.recorded_actions.clear();
+    subscribe(broker, "two", "PARTIAL_ADD", "a", r#","offsetOption":{"type":"TAIL_N","value":2}"#);
+    let [Action::NotifyClient { command, .. }] = &broker.recorded_actions[..] else {
+        panic!("{:?}", broker.recorded_actions)
+    };
     assert_eq!((command.code, command.ext.get("clientId")), (request::NOTIFY_UNSUBSCRIBE_LITE, Some("one")));
-    assert_eq!(["one", "two"].map(|client| pop(bench, client, &[])), [POLLING_TIMEOUT, "a1 a2"]);
+    assert_eq!(["one", "two"].map(|client| pop(broker, client, &[])), [POLLING_TIMEOUT, "a1 a2"]);
 }
 
 #[test]
 fn exceeded_limits_and_invalid_names_are_rejected() {
-    let bench = &mut bench("enableLmqQuota = true\nmaxLmqConsumeQueueNum = 2\nmaxLiteSubscriptionCount = 2", "");
-    assert_eq!(send(bench, "abca/"), [0, 0, 2017, 0, 29]);
-    assert_eq!(["ab", "c", "a", "$"].map(|names| subscribe(bench, "one", "PARTIAL_ADD", names, "")), [0, 2018, 0, 29]);
-    bench.create_group("unbound");
+    let broker =
+        &mut lite_fixture("enableLmqQuota = true\nmaxLmqConsumeQueueNum = 2\nmaxLiteSubscriptionCount = 2", "");
+    assert_eq!(send(broker, "abca/"), [0, 0, 2017, 0, 29]);
+    assert_eq!(["ab", "c", "a", "$"].map(|names| subscribe(broker, "one", "PARTIAL_ADD", names, "")), [0, 2018, 0, 29]);
+    broker.create_group("unbound");
     let wrong = [("maxMsgNum", "33"), ("consumerGroup", "unbound"), ("consumerGroup", "none"), ("topic", "TBW102")];
-    assert_eq!(wrong.map(|field| pop(bench, "one", &[field])), ["29", "29", "26", "29"]);
-    bench.pass(181_000);
+    assert_eq!(wrong.map(|field| pop(broker, "one", &[field])), ["29", "29", "26", "29"]);
+    broker.advance_millis(181_000);
     assert_eq!(
-        subscribe(bench, "two", "PARTIAL_ADD", "cd", ""),
+        subscribe(broker, "two", "PARTIAL_ADD", "cd", ""),
         0,
         "removing the inactive client frees its subscriptions"
     );
@@ -278,69 +281,76 @@ fn exceeded_limits_and_invalid_names_are_rejected() {
 
 #[test]
 fn queue_offset_is_assigned_on_arrival_regardless_of_properties() {
-    let bench = &mut bench("", "");
-    subscribe(bench, "one", "PARTIAL_ADD", "a", "");
+    let broker = &mut lite_fixture("", "");
+    subscribe(broker, "one", "PARTIAL_ADD", "a", "");
     for extra in ["DELAY\u{1}1", "INNER_MULTI_QUEUE_OFFSET\u{1}7"] {
-        bench.produce("t", 0, "a", &format!("__LITE_TOPIC\u{1}a\u{2}{extra}"));
+        broker.produce("t", 0, "a", &format!("__LITE_TOPIC\u{1}a\u{2}{extra}"));
     }
-    bench.pass(1_000);
-    assert_eq!(pop(bench, "one", &[]), "a0 a1");
+    broker.advance_millis(1_000);
+    assert_eq!(pop(broker, "one", &[]), "a0 a1");
 }
 
 #[test]
 fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
-    let bench = &mut bench(EXPIRING, "");
-    let left =
-        |bench: &Bench| (stored_lite_topics(bench), bench.machine.core.consumption.offsets.topics_of("g").count());
-    subscribe(bench, "one", "PARTIAL_ADD", "a", "");
-    send(bench, "ab");
-    assert_eq!((pop(bench, "one", &[]), ack_or_change_time(bench, "a0", &[])), ("a0".to_owned(), 0));
-    bench.pass(40_000);
-    send(bench, "b");
-    bench.pass(40_000);
-    assert_eq!(left(bench), ("b".to_owned(), 0));
-    send(bench, "a");
-    assert_eq!(pop(bench, "one", &[]), "a0");
-    bench.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "");
-    assert_eq!(left(bench), (String::new(), 0));
-    create_parent(bench);
-    send(bench, "a");
-    assert_eq!(pop(bench, "one", &[]), "a0");
+    let broker = &mut lite_fixture(EXPIRING, "");
+    let left = |broker: &TestBroker| {
+        (stored_lite_topics(broker), broker.machine.core.consumption.offsets.topics_of("g").count())
+    };
+    subscribe(broker, "one", "PARTIAL_ADD", "a", "");
+    send(broker, "ab");
+    assert_eq!((pop(broker, "one", &[]), ack_or_change_time(broker, "a0", &[])), ("a0".to_owned(), 0));
+    broker.advance_millis(40_000);
+    send(broker, "b");
+    broker.advance_millis(40_000);
+    assert_eq!(left(broker), ("b".to_owned(), 0));
+    send(broker, "a");
+    assert_eq!(pop(broker, "one", &[]), "a0");
+    broker.call(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "");
+    assert_eq!(left(broker), (String::new(), 0));
+    create_parent(broker);
+    send(broker, "a");
+    assert_eq!(pop(broker, "one", &[]), "a0");
 }
 
 /// Returns how many queues the broker examines when each client subscribes and polls once.
-fn examined_for(bench: &mut LiteFixture, clients: &[&str], names: &str) -> usize {
-    let before = bench.machine.core.lite.examined_queues;
+fn examined_for(broker: &mut LiteFixture, clients: &[&str], names: &str) -> usize {
+    let before = broker.machine.core.lite.examined_queues;
     for client in clients {
-        subscribe(bench, client, "COMPLETE_ADD", names, "");
-        assert_eq!(pop(bench, client, &[]), POLLING_TIMEOUT);
+        subscribe(broker, client, "COMPLETE_ADD", names, "");
+        assert_eq!(pop(broker, client, &[]), POLLING_TIMEOUT);
     }
-    bench.machine.core.lite.examined_queues - before
+    broker.machine.core.lite.examined_queues - before
 }
 
 #[test]
 fn an_unchanged_subscription_examines_no_queue() {
-    let bench = &mut bench("", "");
-    assert_eq!(["abc", "abc", "abcd"].map(|names| examined_for(bench, &["one"], names)), [3, 0, 1]);
+    let broker = &mut lite_fixture("", "");
+    assert_eq!(["abc", "abc", "abcd"].map(|names| examined_for(broker, &["one"], names)), [3, 0, 1]);
 }
 
 #[test]
 fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
-    let (bench, count) = (&mut bench("", WILDCARD), EXAMINED_PER_TURN_MAX + 100);
-    bench.jobs_run = false;
+    let (lite_fixture, count) = (&mut lite_fixture("", WILDCARD), EXAMINED_PER_TURN_MAX + 100);
+    lite_fixture.store_jobs_enabled = false;
     let send_to = |number| {
         let properties = format!("__LITE_TOPIC\u{1}{number}");
         command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &properties), "x")
     };
-    bench.send_together(&(0..count).map(send_to).collect::<Vec<_>>(), true);
-    bench.replies.clear();
-    assert_eq!(reset(bench, -1, &[]), 0);
-    subscribe(bench, "one", "COMPLETE_ADD", "", "");
-    let first = poll(bench, "one", &[]);
-    assert_eq!((bench.machine.core.lite.examined_queues, bench.answer(first)), (EXAMINED_PER_TURN_MAX, None));
-    bench.pass(0);
-    assert_eq!((bench.machine.core.lite.examined_queues, received(bench, first)), (count, POLLING_TIMEOUT.to_owned()));
-    assert_eq!(examined_for(bench, &["one", "two", "three", "one"], ""), 0);
-    send(bench, "z");
-    assert_eq!(pop(bench, "three", &[]), "z0");
+    lite_fixture.send_together(&(0..count).map(send_to).collect::<Vec<_>>(), true);
+    lite_fixture.replies.clear();
+    assert_eq!(reset(lite_fixture, -1, &[]), 0);
+    subscribe(lite_fixture, "one", "COMPLETE_ADD", "", "");
+    let first = poll(lite_fixture, "one", &[]);
+    assert_eq!(
+        (lite_fixture.machine.core.lite.examined_queues, lite_fixture.take_response(first)),
+        (EXAMINED_PER_TURN_MAX, None)
+    );
+    lite_fixture.advance_millis(0);
+    assert_eq!(
+        (lite_fixture.machine.core.lite.examined_queues, received(lite_fixture, first)),
+        (count, POLLING_TIMEOUT.to_owned())
+    );
+    assert_eq!(examined_for(lite_fixture, &["one", "two", "three", "one"], ""), 0);
+    send(lite_fixture, "z");
+    assert_eq!(pop(lite_fixture, "three", &[]), "z0");
 }

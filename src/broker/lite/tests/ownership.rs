@@ -8,24 +8,24 @@
 use super::*;
 
 /// Returns the clients that were notified to unsubscribe since the last call.
-fn notified(bench: &mut Bench) -> Vec<String> {
+fn notified(broker: &mut TestBroker) -> Vec<String> {
     let client = |action| match action {
         Action::NotifyClient { command, .. } => command.ext.get("clientId").map(str::to_owned),
         _ => None,
     };
-    bench.outside.drain(..).filter_map(client).collect()
+    broker.recorded_actions.drain(..).filter_map(client).collect()
 }
 
 #[test]
 fn batch_with_unacked_first_message_is_redelivered_without_later_messages() {
-    let bench = &mut bench("", "");
-    subscribe(bench, "one", "PARTIAL_ADD", "a", "");
-    send(bench, "aaa");
-    pop(bench, "one", &[]);
-    assert_eq!(["a1", "a2"].map(|message| ack_or_change_time(bench, message, &[])), [0, 0]);
-    send(bench, "aa");
-    bench.pass(5_000);
-    assert_eq!([consume(bench, "one"), consume(bench, "one")], ["a0+ a1 a2", "a3 a4"]);
+    let broker = &mut lite_fixture("", "");
+    subscribe(broker, "one", "PARTIAL_ADD", "a", "");
+    send(broker, "aaa");
+    pop(broker, "one", &[]);
+    assert_eq!(["a1", "a2"].map(|message| ack_or_change_time(broker, message, &[])), [0, 0]);
+    send(broker, "aa");
+    broker.advance_millis(5_000);
+    assert_eq!([consume(broker, "one"), consume(broker, "one")], ["a0+ a1 a2", "a3 a4"]);
 }
 
 /// A way to end the delivery of `a0` to client `one`: (group attributes, action, client that receives the message
@@ -33,7 +33,7 @@ fn batch_with_unacked_first_message_is_redelivered_without_later_messages() {
 type DeliveryEndCase = (&'static str, fn(&mut LiteFixture), &'static str);
 
 const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
-    ("", |bench| bench.pass(5_000), "one"),
+    ("", |bench| bench.advance_millis(5_000), "one"),
     ("", |bench| assert_eq!(reset(bench, 0, &[]), 0), "one"),
     (EXCLUSIVE, |bench| assert_eq!(subscribe(bench, "two", "PARTIAL_ADD", "a", ""), 0), "two"),
     (
@@ -44,7 +44,7 @@ const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
     (
         "",
         |bench| {
-            bench.pass(61_000);
+            bench.advance_millis(61_000);
             send(bench, "a");
         },
         "one",
@@ -52,8 +52,8 @@ const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
     (
         "",
         |bench| {
-            bench.pass(1);
-            bench.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "");
+            bench.advance_millis(1);
+            bench.call(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "");
             create_parent(bench);
             send(bench, "a");
         },
@@ -62,7 +62,7 @@ const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
     (
         "",
         |bench| {
-            bench.ask(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], "");
+            bench.call(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], "");
             create_group(bench, "g", "");
         },
         "two",
@@ -72,91 +72,91 @@ const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
 #[test]
 fn a_handle_has_no_effect_once_its_delivery_is_over() {
     for (number, (attributes, end, next)) in DELIVERY_END_CASES.into_iter().enumerate() {
-        let bench = &mut bench(EXPIRING, attributes);
-        subscribe(bench, "one", "PARTIAL_ADD", "a", "");
-        send(bench, "a");
-        pop(bench, "one", &[]);
-        let stale_handle = bench.handles["a0"].clone();
-        end(bench);
+        let broker = &mut lite_fixture(EXPIRING, attributes);
+        subscribe(broker, "one", "PARTIAL_ADD", "a", "");
+        send(broker, "a");
+        pop(broker, "one", &[]);
+        let stale_handle = broker.handles["a0"].clone();
+        end(broker);
         // Skip case 0: a message whose invisible time has merely expired can be acknowledged until it is redelivered.
         if number > 0 {
-            ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[]);
+            ack_or_change_time_with_handle(broker, "a0", &stale_handle, &[]);
         }
-        subscribe(bench, next, "COMPLETE_ADD", "a", "");
-        assert_eq!(pop(bench, next, &[]).replace('+', ""), "a0", "ending {number}");
+        subscribe(broker, next, "COMPLETE_ADD", "a", "");
+        assert_eq!(pop(broker, next, &[]).replace('+', ""), "a0", "ending {number}");
         assert_eq!(
-            ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[("invisibleTime", "60000")]),
+            ack_or_change_time_with_handle(broker, "a0", &stale_handle, &[("invisibleTime", "60000")]),
             208,
             "ending {number}"
         );
-        ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[]);
-        bench.pass(5_000);
-        assert_eq!(consume(bench, next).replace('+', ""), "a0", "ending {number}");
+        ack_or_change_time_with_handle(broker, "a0", &stale_handle, &[]);
+        broker.advance_millis(5_000);
+        assert_eq!(consume(broker, next).replace('+', ""), "a0", "ending {number}");
     }
 }
 
 #[test]
 fn an_ack_from_before_a_restart_counts_only_for_the_same_delivery() {
     let run = |attributes, between: fn(&mut LiteFixture)| {
-        let bench = &mut bench(EXPIRING, attributes);
-        subscribe(bench, "one", "PARTIAL_ADD", "a", "");
-        send(bench, "a");
-        pop(bench, "one", &[]);
-        let handle = bench.handles["a0"].clone();
-        between(bench);
-        let code = ack_or_change_time_with_handle(bench, "a0", &handle, &[]);
-        subscribe(bench, "one", "COMPLETE_ADD", "a", "");
-        (code, pop(bench, "one", &[]))
+        let broker = &mut lite_fixture(EXPIRING, attributes);
+        subscribe(broker, "one", "PARTIAL_ADD", "a", "");
+        send(broker, "a");
+        pop(broker, "one", &[]);
+        let handle = broker.handles["a0"].clone();
+        between(broker);
+        let code = ack_or_change_time_with_handle(broker, "a0", &handle, &[]);
+        subscribe(broker, "one", "COMPLETE_ADD", "a", "");
+        (code, pop(broker, "one", &[]))
     };
     let redelivered = (208, "a0".to_owned());
     assert_eq!(run("", |bench| restart_cleanly(bench)), (0, POLLING_TIMEOUT.to_owned()));
     assert_eq!(run(EXCLUSIVE, |bench| restart_cleanly(bench)), redelivered);
-    let reset_since = |bench: &mut LiteFixture| {
-        restart_cleanly(bench);
-        reset(bench, 0, &[]);
+    let reset_since = |broker: &mut LiteFixture| {
+        restart_cleanly(broker);
+        reset(broker, 0, &[]);
     };
     assert_eq!(run("", reset_since), redelivered);
-    let recreated = |bench: &mut LiteFixture| {
-        bench.pass(61_000);
-        send(bench, "a");
-        assert_eq!(pop(bench, "one", &[]), "a0");
-        restart_cleanly(bench);
+    let recreated = |broker: &mut LiteFixture| {
+        broker.advance_millis(61_000);
+        send(broker, "a");
+        assert_eq!(pop(broker, "one", &[]), "a0");
+        restart_cleanly(broker);
     };
     assert_eq!(run("", recreated), redelivered);
 }
 
 #[test]
 fn an_evicted_client_stays_evicted_until_it_subscribes_anew() {
-    let bench = &mut bench("", EXCLUSIVE);
-    let repeat = |bench: &mut LiteFixture, client| {
-        assert_eq!(subscribe(bench, client, "COMPLETE_ADD", "a", ""), 0);
-        send(bench, "a");
-        consume(bench, client) != POLLING_TIMEOUT
+    let broker = &mut lite_fixture("", EXCLUSIVE);
+    let repeat = |broker: &mut LiteFixture, client| {
+        assert_eq!(subscribe(broker, client, "COMPLETE_ADD", "a", ""), 0);
+        send(broker, "a");
+        consume(broker, client) != POLLING_TIMEOUT
     };
-    subscribe(bench, "one", "PARTIAL_ADD", "a", "");
-    subscribe(bench, "two", "PARTIAL_ADD", "a", "");
-    assert_eq!(["one", "two"].map(|client| repeat(bench, client)), [false, true]);
-    assert_eq!(notified(bench), ["one", "one"]);
-    restart_cleanly(bench);
-    assert_eq!(["one", "two", "one"].map(|client| repeat(bench, client)), [false, true, false]);
-    bench.pass(200_000);
-    assert!(!repeat(bench, "one"), "also when the owner has gone");
-    subscribe(bench, "one", "PARTIAL_ADD", "a", "");
-    assert!(!repeat(bench, "two"), "COMPLETE_ADD does not take over from PARTIAL_ADD");
-    restart_cleanly(bench);
-    assert!(repeat(bench, "one"));
+    subscribe(broker, "one", "PARTIAL_ADD", "a", "");
+    subscribe(broker, "two", "PARTIAL_ADD", "a", "");
+    assert_eq!(["one", "two"].map(|client| repeat(broker, client)), [false, true]);
+    assert_eq!(notified(broker), ["one", "one"]);
+    restart_cleanly(broker);
+    assert_eq!(["one", "two", "one"].map(|client| repeat(broker, client)), [false, true, false]);
+    broker.advance_millis(200_000);
+    assert!(!repeat(broker, "one"), "also when the owner has gone");
+    subscribe(broker, "one", "PARTIAL_ADD", "a", "");
+    assert!(!repeat(broker, "two"), "COMPLETE_ADD does not take over from PARTIAL_ADD");
+    restart_cleanly(broker);
+    assert!(repeat(broker, "one"));
 }
 
 #[test]
 fn clients_using_only_complete_add_take_over_once() {
-    let bench = &mut bench("", EXCLUSIVE);
+    let broker = &mut lite_fixture("", EXCLUSIVE);
     for client in ["one", "two", "one"] {
-        subscribe(bench, client, "COMPLETE_ADD", "a", "");
+        subscribe(broker, client, "COMPLETE_ADD", "a", "");
     }
-    send(bench, "a");
-    assert_eq!(["one", "two"].map(|client| pop(bench, client, &[])), [POLLING_TIMEOUT, "a0"]);
+    send(broker, "a");
+    assert_eq!(["one", "two"].map(|client| pop(broker, client, &[])), [POLLING_TIMEOUT, "a0"]);
     for names in ["", "a"] {
-        subscribe(bench, "one", "COMPLETE_ADD", names, "");
+        subscribe(broker, "one", "COMPLETE_ADD", names, "");
     }
-    assert_eq!(["two", "one"].map(|client| pop(bench, client, &[])), [POLLING_TIMEOUT, "a0"]);
+    assert_eq!(["two", "one"].map(|client| pop(broker, client, &[])), [POLLING_TIMEOUT, "a0"]);
 }

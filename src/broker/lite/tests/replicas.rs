@@ -7,54 +7,54 @@
 use super::*;
 
 fn slave() -> LiteFixture {
-    let mut slave = bench(EXPIRING, "");
+    let mut slave = lite_fixture(EXPIRING, "");
     slave.machine.core.turn.set_role(Role::Slave, BrokerId(1));
     slave.machine.store.follow_master();
     slave
 }
 
-fn replicate_log(master: &Bench, slave: &mut Bench) {
+fn replicate_log(master: &TestBroker, slave: &mut TestBroker) {
     let (from, now) = (slave.machine.store.written(), slave.now.wall);
     let bytes = master.machine.store.view().log_bytes(from, 1 << 20, ReadMode::Blocking).unwrap().unwrap();
     slave.machine.store.append_raw(from, bytes, now).unwrap();
-    slave.pass(0);
+    slave.advance_millis(0);
 }
 
-fn replicate_offsets(offsets: &[u8], slave: &mut Bench) {
-    slave.event(Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(
+fn replicate_offsets(offsets: &[u8], slave: &mut TestBroker) {
+    slave.handle_event(Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(
         ConsumerOffsets::from_json(offsets).unwrap(),
     ))));
 }
 
-fn promote(slave: &mut Bench) {
+fn promote(slave: &mut TestBroker) {
     assert!(slave.machine.store.lead());
     slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId(0));
 }
 
 #[test]
 fn slave_expires_lite_topics_by_master_journal_not_by_own_clock() {
-    let (master, slave) = (&mut bench(EXPIRING, ""), &mut slave());
+    let (master, slave) = (&mut lite_fixture(EXPIRING, ""), &mut slave());
     send(master, "aab");
     replicate_log(master, slave);
-    slave.pass(600_000);
+    slave.advance_millis(600_000);
     assert_eq!(stored_lite_topics(slave), "ab");
-    master.pass(40_000);
+    master.advance_millis(40_000);
     send(master, "a");
-    master.pass(40_000);
+    master.advance_millis(40_000);
     replicate_log(master, slave);
     assert_eq!([stored_lite_topics(master), stored_lite_topics(slave)], ["a", "a"]);
 }
 
 #[test]
 fn offsets_from_before_an_expiry_skip_nothing_after_a_failover_or_a_crash() {
-    let (master, slave) = (&mut bench(EXPIRING, ""), &mut slave());
+    let (master, slave) = (&mut lite_fixture(EXPIRING, ""), &mut slave());
     subscribe(master, "one", "PARTIAL_ADD", "ab", "");
     send(master, "aab");
     assert_eq!(consume(master, "one"), "a0 a1 b0");
     let stale = saved_offsets(master);
-    master.pass(40_000);
+    master.advance_millis(40_000);
     send(master, "b");
-    master.pass(40_000);
+    master.advance_millis(40_000);
     send(master, "aaa");
     replicate_log(master, slave);
     replicate_offsets(&stale, slave);
@@ -72,7 +72,7 @@ fn offsets_from_before_an_expiry_skip_nothing_after_a_failover_or_a_crash() {
 #[test]
 fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
     for (is_before_record, expected) in [(true, "a0 a1"), (false, "a1")] {
-        let (master, slave) = (&mut bench("", ""), &mut slave());
+        let (master, slave) = (&mut lite_fixture("", ""), &mut slave());
         send(master, "a");
         let (mut actions, now) = (Vec::new(), master.now.wall);
         let line = LiteDeletion::Expired { queue: "%LMQ%$t$a", end: QueueOffset(1) }.to_string();
@@ -98,12 +98,12 @@ fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
 
 #[test]
 fn a_slave_that_misses_the_deletion_of_a_parent_keeps_nothing_of_it() {
-    let (master, slave) = (&mut bench("", ""), &mut slave());
+    let (master, slave) = (&mut lite_fixture("", ""), &mut slave());
     subscribe(master, "one", "PARTIAL_ADD", "a", "");
     send(master, "ab");
     consume(master, "one");
     replicate_offsets(&saved_offsets(master), slave);
-    master.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "");
+    master.call(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "");
     create_parent(master);
     send(master, "aa");
     replicate_log(master, slave);

@@ -173,14 +173,17 @@ pub(crate) fn clone_group_offset(
         }
     };
     for topic in topics {
-        let from = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
-        let consumed = header.offline || may_consume(&core.clients, source, &topic);
-        if !consumed || source == target || !core.consumption.offsets.contains(&from) {
+        let source_pair = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
+        let is_subscribed = header.offline || may_consume(&core.clients, source, &topic);
+        if !is_subscribed || source == target || !core.consumption.offsets.contains(&source_pair) {
             continue;
         }
         let Some(queues) = core.metadata.topics.get(&topic).map(|(_, topic)| topic.read_queue_nums) else { continue };
         let offset_in = |id| {
-            core.consumption.offsets.committed(&from, id).unwrap_or_else(|| core.turn.view.queue_range(&topic, id).max)
+            core.consumption
+                .offsets
+                .committed(&source_pair, id)
+                .unwrap_or_else(|| core.turn.view.queue_range(&topic, id).max)
         };
         let offsets: Vec<_> = (0..queues).map(QueueId).map(|id| (id, offset_in(id))).collect();
         let pair = TopicGroup { topic, group: target.into() };

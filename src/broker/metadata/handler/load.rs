@@ -94,7 +94,7 @@ fn load_file(
     file: ConfigFile,
     lost: &mut Vec<LostFile>,
 ) -> Result<Option<Vec<u8>>, StartError> {
-    let own = find_valid_file(disk, dir, file)?;
+    let primary = find_valid_file(disk, dir, file)?;
     // Changing `enableLmq` moves the consumer offsets to the other file, and a stale file from before the change may
     // remain. Read both and use the newer one.
     let other = match file {
@@ -102,14 +102,14 @@ fn load_file(
         ConfigFile::LmqConsumerOffsets => find_valid_file(disk, dir, ConfigFile::ConsumerOffsets)?,
         _ => FileSearch::default(),
     };
-    let (problem, valid) = match (own.valid, other.valid) {
+    let (problem, valid) = match (primary.valid, other.valid) {
         (Some((_, older)), Some((name, content))) if is_newer(&content, &older) => {
             (Some(format!("it is older than {name}")), Some((name, content)))
         }
-        (valid, other) => (own.problem, valid.or(other)),
+        (valid, other) => (primary.problem, valid.or(other)),
     };
     if valid.is_none()
-        && let Some((file, corruption)) = own.corruption.or(other.corruption)
+        && let Some((file, corruption)) = primary.corruption.or(other.corruption)
     {
         return Err(unreadable_error(dir, file, &corruption));
     }
@@ -181,7 +181,7 @@ fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<FileC
 }
 
 pub(crate) fn unreadable_error(dir: &Path, file: ConfigFile, error: &dyn std::fmt::Display) -> StartError {
-    StartError::File { folder: dir.display().to_string(), file: file.file_name(), reason: error.to_string() }
+    StartError::File { dir: dir.display().to_string(), file: file.file_name(), reason: error.to_string() }
 }
 
 /// Rebuilds lost tables from the store as far as possible, and logs a warning for each lost file.

@@ -10,47 +10,52 @@ impl Core {
     /// Starts the writes that are due.
     pub(crate) fn persist_due_files(&mut self, actions: &mut Vec<Action>) {
         let now = self.turn.time.steady;
-        if self.responses.files.retry_at.is_some_and(|at| now < at) {
+        if self.responses.metadata_writes.retry_at.is_some_and(|at| now < at) {
             return;
         }
-        self.responses.files.retry_at = None;
+        self.responses.metadata_writes.retry_at = None;
         self.persist_tables(actions);
         let interval_millis = millis(self.turn.config.consumer_offset_flush_interval);
-        let due =
-            self.consumption.offsets.is_dirty() && is_due(now, self.responses.files.offsets_saved_at, interval_millis);
+        let due = self.consumption.offsets.is_dirty()
+            && is_due(now, self.responses.metadata_writes.offsets_saved_at, interval_millis);
         let file = ConfigFile::offsets(&self.turn.config.store);
-        if self.responses.files.try_start_write(file, due) {
-            self.responses.files.offsets_saved_at = now;
+        if self.responses.metadata_writes.try_start_write(file, due) {
+            self.responses.metadata_writes.offsets_saved_at = now;
             let content = self.consumption.offsets.begin_persist();
             actions.push(Action::Persist { file, content });
         }
         // While retention re-appends delayed messages from expiring commit log files, save the delay offsets at once.
         // After a crash, only the newest of those copies are recognized (`scheduled/delay/copies.rs`).
-        let is_copying = self.turn.view.expiring_before().is_some();
-        let interval_millis = if is_copying { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
-        let due = self.schedule.delays.is_dirty() && is_due(now, self.responses.files.delays_saved_at, interval_millis);
-        if self.responses.files.try_start_write(ConfigFile::DelayOffsets, due) {
-            self.responses.files.delays_saved_at = now;
+        let is_reappending = self.turn.view.expiring_before().is_some();
+        let interval_millis = if is_reappending { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
+        let due = self.schedule.delays.is_dirty()
+            && is_due(now, self.responses.metadata_writes.delays_saved_at, interval_millis);
+        if self.responses.metadata_writes.try_start_write(ConfigFile::DelayOffsets, due) {
+            self.responses.metadata_writes.delays_saved_at = now;
             let content = self.schedule.delays.begin_persist(self.turn.time.wall);
             actions.push(Action::Persist { file: ConfigFile::DelayOffsets, content });
         }
     }
 
     fn persist_tables(&mut self, actions: &mut Vec<Action>) {
-        if self.responses.files.try_start_write(ConfigFile::Topics, self.metadata.topics.is_dirty()) {
+        if self.responses.metadata_writes.try_start_write(ConfigFile::Topics, self.metadata.topics.is_dirty()) {
             let content = self.metadata.topics.begin_persist();
             self.metadata.uncommitted.on_write_started(ConfigFile::Topics);
             actions.push(Action::Persist { file: ConfigFile::Topics, content });
         }
-        if self.responses.files.try_start_write(ConfigFile::Groups, self.metadata.groups.is_dirty()) {
+        if self.responses.metadata_writes.try_start_write(ConfigFile::Groups, self.metadata.groups.is_dirty()) {
             let content = self.metadata.groups.begin_persist();
             self.metadata.uncommitted.on_write_started(ConfigFile::Groups);
             actions.push(Action::Persist { file: ConfigFile::Groups, content });
         }
-        if self.responses.files.try_start_write(ConfigFile::RequestModes, self.consumption.request_modes.is_dirty()) {
+        if self
+            .responses
+            .metadata_writes
+            .try_start_write(ConfigFile::RequestModes, self.consumption.request_modes.is_dirty())
+        {
             actions.push(Action::Persist {
                 file: ConfigFile::RequestModes,
-                content: self.consumption.request_modes.begin_save(),
+                content: self.consumption.request_modes.begin_persist(),
             });
         }
     }
@@ -58,7 +63,7 @@ impl Core {
     /// Returns whether topic or group changes are waiting to reach the disk. Returns false while writes fail, so that
     /// callers do not wait for them.
     pub(crate) fn is_persisting_tables(&self) -> bool {
-        let files = &self.responses.files;
+        let files = &self.responses.metadata_writes;
         let is_dirty = self.metadata.topics.is_dirty() || self.metadata.groups.is_dirty();
         files.retry_at.is_none()
             && (is_dirty || files.is_writing(ConfigFile::Topics) || files.is_writing(ConfigFile::Groups))

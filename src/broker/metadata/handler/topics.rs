@@ -65,9 +65,9 @@ impl Core {
         self.metadata.check_not_being_deleted(&self.turn, name)?;
         lite::handler::admin::delete_parent(self, name, actions);
         let topics = RetryTopics::new(self).before_topic_deletion(&name.into());
-        let (named, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
-        let needs_tombstone = self.ha.log.member.is_none() && !named.is_empty();
-        remove_topics(self, now, named, actions);
+        let (requested_topics, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
+        let needs_tombstone = self.ha.log.member.is_none() && !requested_topics.is_empty();
+        remove_topics(self, now, requested_topics, actions);
         remove_retry_topics(self, now, retry_topics, actions);
         if needs_tombstone && let Some(append) = tombstone::append(&mut self.metadata, &self.turn, Some(to), name) {
             actions.push(append);

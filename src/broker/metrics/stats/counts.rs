@@ -1,7 +1,7 @@
 //! Counters per topic and per topic-group pair. A "put" is one write of a message or of a batch of messages. A "series"
 //! is an exported Prometheus time series.
 
-use super::series::Series;
+use super::series::WindowedCounter;
 
 /// `message_type` of the metrics (Java: `TopicMessageType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,8 +84,8 @@ impl KindCounts {
 /// Counters of one topic.
 #[derive(Debug, Default)]
 pub struct TopicStats {
-    pub(super) put_nums: Series,
-    pub(super) put_size: Series,
+    pub(super) put_nums: WindowedCounter,
+    pub(super) put_size: WindowedCounter,
     pub(super) kinds: [KindCounts; MessageKind::ALL.len()],
     pub(super) has_own_series: bool,
 }
@@ -138,11 +138,11 @@ impl GroupTotals {
 /// Counters of one topic-group pair.
 #[derive(Debug, Default)]
 pub struct GroupStats {
-    pub(super) get_nums: Series,
-    pub(super) get_size: Series,
-    pub(super) send_back: Series,
-    pub(super) checkpoints: Series,
-    pub(super) acks: Series,
+    pub(super) get_nums: WindowedCounter,
+    pub(super) get_size: WindowedCounter,
+    pub(super) send_back: WindowedCounter,
+    pub(super) checkpoints: WindowedCounter,
+    pub(super) acks: WindowedCounter,
     pub(super) totals: GroupTotals,
     pub(super) has_own_series: bool,
 }
@@ -160,7 +160,7 @@ impl GroupStats {
         self.totals
     }
 
-    pub(super) fn series(&mut self) -> [&mut Series; 5] {
+    pub(super) fn counters_mut(&mut self) -> [&mut WindowedCounter; 5] {
         [&mut self.get_nums, &mut self.get_size, &mut self.send_back, &mut self.checkpoints, &mut self.acks]
     }
 }

@@ -23,7 +23,7 @@ use crate::store::Appended;
 
 use crate::broker::offsets::TopicGroup;
 pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, SizeHistogram, TopicStats};
-use series::{DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, Series};
+use series::{DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, WindowedCounter};
 
 /// Names of the counters that `mqadmin statsAll` and the dashboard request (Java: `Stats`).
 pub mod name {
@@ -119,22 +119,22 @@ pub struct Stats {
     /// A hash map, because every put looks up its topic and a tree of 10,000 topics would need 14 comparisons.
     topics: HashMap<Arc<str>, Box<TopicStats>>,
     groups: BTreeMap<TopicGroup, GroupStats>,
-    topic_series: usize,
-    pair_series: usize,
+    topic_slots_used: usize,
+    pair_slots_used: usize,
     /// Combined counts of the topics without their own series.
     other_topics: [KindCounts; MessageKind::ALL.len()],
     /// Combined totals of the topic-group pairs without their own series.
     other_pairs: GroupTotals,
     /// Messages stored.
-    pub put: Series,
+    pub put: WindowedCounter,
     /// Messages delivered.
-    pub delivered: Series,
+    pub delivered: WindowedCounter,
     /// Pulls that found messages.
-    pub pulls_found: Series,
+    pub pulls_found: WindowedCounter,
     /// Pulls that found nothing.
-    pub pulls_missed: Series,
-    checkpoints: Series,
-    acks: Series,
+    pub pulls_missed: WindowedCounter,
+    checkpoints: WindowedCounter,
+    acks: WindowedCounter,
     /// Sends refused by the store.
     pub put_failed: u64,
     /// Bytes stored.
@@ -147,9 +147,9 @@ pub struct Stats {
     recent: VecDeque<(Moment, Totals)>,
     /// Totals at the last two midnights, for "today" and "yesterday".
     daily_totals: DailyTotals,
-    sampled_seconds: Option<Moment>,
-    sampled_minutes: Option<Moment>,
-    sampled_hour: Option<Moment>,
+    minute_window_sampled_at: Option<Moment>,
+    hour_window_sampled_at: Option<Moment>,
+    day_window_sampled_at: Option<Moment>,
 }
 
 /// Broker-wide totals since startup.
@@ -169,13 +169,13 @@ pub struct Totals {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DailyTotals {
     /// Messages stored before the start of yesterday.
-    pub put_yesterday: u64,
+    pub put_at_start_of_yesterday: u64,
     /// Messages stored before the start of today.
-    pub put_today: u64,
+    pub put_at_start_of_today: u64,
     /// Messages delivered before the start of yesterday.
-    pub delivered_yesterday: u64,
+    pub delivered_at_start_of_yesterday: u64,
     /// Messages delivered before the start of today.
-    pub delivered_today: u64,
+    pub delivered_at_start_of_today: u64,
     day: i64,
 }
 
@@ -209,7 +209,7 @@ impl Stats {
     pub fn put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
         self.put.add(now, messages);
         self.put_bytes += bytes;
-        let stats = self.topics.entry(Arc::clone(topic)).or_insert_with(|| new_topic(&mut self.topic_series));
+        let stats = self.topics.entry(Arc::clone(topic)).or_insert_with(|| new_topic(&mut self.topic_slots_used));
         stats.put_nums.add(now, messages);
         stats.put_size.add(now, bytes);
         let Some(kind) = kind else { return };
@@ -265,7 +265,7 @@ impl Stats {
 
     fn add_group_totals(&mut self, topic: &Arc<str>, group: &Arc<str>, delta: &GroupTotals) -> &mut GroupStats {
         let key = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
-        let counts = self.groups.entry(key).or_insert_with(|| new_pair(&mut self.pair_series));
+        let counts = self.groups.entry(key).or_insert_with(|| new_pair(&mut self.pair_slots_used));
         counts.totals.add(delta);
         if !counts.has_own_series {
             self.other_pairs.add(delta);
@@ -276,22 +276,22 @@ impl Stats {
     /// Creates the series of a topic that is likely in use, if a slot is free, so that its first messages show as an
     /// increase from 0.
     pub fn preregister_topic(&mut self, topic: &Arc<str>, is_likely_used: impl FnOnce() -> bool) {
-        if self.topic_series < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
-            self.topics.insert(Arc::clone(topic), new_topic(&mut self.topic_series));
+        if self.topic_slots_used < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
+            self.topics.insert(Arc::clone(topic), new_topic(&mut self.topic_slots_used));
         }
     }
 
     /// Like `preregister_topic`, for a topic and a group that consumes it.
     pub fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
-        if self.pair_series < PAIR_SERIES_MAX && !self.groups.contains_key(pair) && is_likely_used() {
-            self.groups.insert(pair.clone(), new_pair(&mut self.pair_series));
+        if self.pair_slots_used < PAIR_SERIES_MAX && !self.groups.contains_key(pair) && is_likely_used() {
+            self.groups.insert(pair.clone(), new_pair(&mut self.pair_slots_used));
         }
     }
 
     /// Returns the number of topics and topic-group pairs without their own series.
     #[must_use]
-    pub fn aggregated_series(&self) -> usize {
-        self.topics.len() + self.groups.len() - self.topic_series - self.pair_series
+    pub fn aggregated_key_count(&self) -> usize {
+        self.topics.len() + self.groups.len() - self.topic_slots_used - self.pair_slots_used
     }
 
     /// Returns the combined counts of the topics without their own series, indexed by [`MessageKind`].
@@ -325,13 +325,13 @@ impl Stats {
     /// Finds a counter by its Java name and key. Returns `None` if the name is unsupported or nothing was counted for
     /// the key.
     #[must_use]
-    pub fn find(&self, series: &str, key: &str) -> Option<&Series> {
+    pub fn find(&self, counter_name: &str, key: &str) -> Option<&WindowedCounter> {
         let topic = || self.topics.get(key).map(|stats| &**stats);
         let group = || {
             let (topic, group) = key.split_once('@')?;
             self.groups.get(&TopicGroup { topic: topic.into(), group: group.into() })
         };
-        let found = match series {
+        let found = match counter_name {
             name::TOPIC_PUT_NUMS => topic().map(|stats| &stats.put_nums),
             name::TOPIC_PUT_SIZE => topic().map(|stats| &stats.put_size),
             name::GROUP_GET_NUMS => group().map(|stats| &stats.get_nums),
@@ -345,7 +345,7 @@ impl Stats {
             name::BROKER_ACK_NUMS => Some(&self.acks),
             _ => None,
         };
-        found.filter(|series| series.is_used())
+        found.filter(|counter_name| counter_name.is_used())
     }
 
     /// Forgets a deleted topic.
@@ -363,8 +363,8 @@ impl Stats {
 
     /// Recounts the used series slots after a removal, so that new keys can take the freed ones.
     fn recount_series(&mut self) {
-        self.topic_series = self.topics.values().filter(|stats| stats.has_own_series).count();
-        self.pair_series = self.groups.values().filter(|stats| stats.has_own_series).count();
+        self.topic_slots_used = self.topics.values().filter(|stats| stats.has_own_series).count();
+        self.pair_slots_used = self.groups.values().filter(|stats| stats.has_own_series).count();
     }
 
     /// Totals at the last midnights.
@@ -399,7 +399,7 @@ impl Stats {
     /// When the next sample is due.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
-        self.sampled_seconds.map_or_else(Moment::default, |last| last.plus(MINUTE_WINDOW_SAMPLE_MILLIS))
+        self.minute_window_sampled_at.map_or_else(Moment::default, |last| last.plus(MINUTE_WINDOW_SAMPLE_MILLIS))
     }
 
     /// Takes the samples that are due. `day` is the number of the local day. `exists` reports whether a topic, or a
@@ -408,28 +408,28 @@ impl Stats {
         self.roll_day(day);
         let has_elapsed = |last: Option<Moment>, millis| last.is_none_or(|last| now.since(last) >= millis);
         let due = DueWindows {
-            seconds: has_elapsed(self.sampled_seconds, MINUTE_WINDOW_SAMPLE_MILLIS),
-            minutes: has_elapsed(self.sampled_minutes, HOUR_WINDOW_SAMPLE_MILLIS),
-            hour: has_elapsed(self.sampled_hour, HOUR_MILLIS),
+            minute_window: has_elapsed(self.minute_window_sampled_at, MINUTE_WINDOW_SAMPLE_MILLIS),
+            hour_window: has_elapsed(self.hour_window_sampled_at, HOUR_WINDOW_SAMPLE_MILLIS),
+            day_window: has_elapsed(self.day_window_sampled_at, HOUR_MILLIS),
         };
-        if !due.seconds {
+        if !due.minute_window {
             return;
         }
-        self.sampled_seconds = Some(now);
+        self.minute_window_sampled_at = Some(now);
         self.roll_minute(now);
         self.recent.push_back((now, self.totals()));
         if self.recent.len() > RECENT_SAMPLES_MAX {
             self.recent.pop_front();
         }
-        if due.minutes {
-            self.sampled_minutes = Some(now);
+        if due.hour_window {
+            self.hour_window_sampled_at = Some(now);
         }
-        if due.hour {
-            self.sampled_hour = Some(now);
+        if due.day_window {
+            self.day_window_sampled_at = Some(now);
             self.expire_idle(now, exists);
         }
         let per_topic = self.topics.values_mut().flat_map(|stats| [&mut stats.put_nums, &mut stats.put_size]);
-        let per_group = self.groups.values_mut().flat_map(GroupStats::series);
+        let per_group = self.groups.values_mut().flat_map(GroupStats::counters_mut);
         let totals = [
             &mut self.put,
             &mut self.delivered,
@@ -438,14 +438,15 @@ impl Stats {
             &mut self.checkpoints,
             &mut self.acks,
         ];
-        for series in per_topic.chain(per_group).chain(totals) {
-            series.sample(now, &due);
+        for counter in per_topic.chain(per_group).chain(totals) {
+            counter.sample(now, &due);
         }
     }
 
     /// Drops the windows of idle keys. Their totals are kept unless the topic or pair no longer exists.
     fn expire_idle(&mut self, now: Moment, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
-        let is_idle = |series: &Series| !series.is_used() || now.since(series.last_updated()) >= IDLE_EXPIRY_MILLIS;
+        let is_idle =
+            |counter: &WindowedCounter| !counter.is_used() || now.since(counter.last_updated()) >= IDLE_EXPIRY_MILLIS;
         self.topics.retain(|topic, stats| {
             let idle = is_idle(&stats.put_nums);
             if idle {
@@ -454,9 +455,9 @@ impl Stats {
             !idle || exists(topic, None)
         });
         self.groups.retain(|pair, stats| {
-            let idle = stats.series().iter().all(|series| is_idle(series));
+            let idle = stats.counters_mut().iter().all(|counter| is_idle(counter));
             if idle {
-                stats.series().into_iter().for_each(|series| *series = Series::default());
+                stats.counters_mut().into_iter().for_each(|counter| *counter = WindowedCounter::default());
             }
             !idle || exists(&pair.topic, Some(pair))
         });
@@ -476,10 +477,10 @@ impl Stats {
             self.daily_totals.day = day;
         } else if self.daily_totals.day != day {
             self.daily_totals = DailyTotals {
-                put_yesterday: self.daily_totals.put_today,
-                put_today: self.put.total(),
-                delivered_yesterday: self.daily_totals.delivered_today,
-                delivered_today: self.delivered.total(),
+                put_at_start_of_yesterday: self.daily_totals.put_at_start_of_today,
+                put_at_start_of_today: self.put.total(),
+                delivered_at_start_of_yesterday: self.daily_totals.delivered_at_start_of_today,
+                delivered_at_start_of_today: self.delivered.total(),
                 day,
             };
         }
@@ -557,7 +558,7 @@ mod tests {
         stats.put.add(Moment(3), 2);
         run_maintenance(&mut stats, 4, 12);
         let daily_totals = stats.daily_totals();
-        assert_eq!((daily_totals.put_yesterday, daily_totals.put_today), (5, 7));
+        assert_eq!((daily_totals.put_at_start_of_yesterday, daily_totals.put_at_start_of_today), (5, 7));
     }
 
     #[test]
@@ -566,18 +567,22 @@ mod tests {
         for number in 0..=TOPIC_SERIES_MAX {
             put(&mut stats, 1, &format!("t{number}"), 1);
         }
-        let hidden = |stats: &Stats| -> Vec<String> {
+        let aggregated = |stats: &Stats| -> Vec<String> {
             stats.topics().filter(|(_, stats)| !stats.has_own_series()).map(|(topic, _)| topic.to_string()).collect()
         };
         let others = |stats: &Stats| stats.other_topics()[0].messages;
-        assert_eq!((hidden(&stats), others(&stats)), (vec![format!("t{TOPIC_SERIES_MAX}")], 1));
+        assert_eq!((aggregated(&stats), others(&stats)), (vec![format!("t{TOPIC_SERIES_MAX}")], 1));
         stats.remove_topic("t0");
         put(&mut stats, 2, "new", 1);
-        assert_eq!(hidden(&stats), [format!("t{TOPIC_SERIES_MAX}")], "existing topics keep their series assignment");
+        assert_eq!(
+            aggregated(&stats),
+            [format!("t{TOPIC_SERIES_MAX}")],
+            "existing topics keep their series assignment"
+        );
         put(&mut stats, 2, "newer", 1);
-        assert_eq!((hidden(&stats).len(), others(&stats)), (2, 2));
+        assert_eq!((aggregated(&stats).len(), others(&stats)), (2, 2));
         stats.remove_topic("newer");
-        assert_eq!((hidden(&stats).len(), others(&stats)), (1, 2), "the aggregated total must not decrease");
+        assert_eq!((aggregated(&stats).len(), others(&stats)), (1, 2), "the aggregated total must not decrease");
     }
 
     #[test]

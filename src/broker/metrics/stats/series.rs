@@ -53,7 +53,7 @@ impl Window {
 
 /// A counter with its sampled windows.
 #[derive(Debug, Default)]
-pub struct Series {
+pub struct WindowedCounter {
     value: u64,
     times: u64,
     last_updated: Moment,
@@ -69,7 +69,7 @@ struct Windows {
     day: Window,
 }
 
-impl Series {
+impl WindowedCounter {
     /// Adds `value` as one event.
     pub fn add(&mut self, now: Moment, value: u64) {
         self.value += value;
@@ -107,13 +107,13 @@ impl Series {
         }
         let sample = Sample { at: now, value: self.value, times: self.times };
         let windows = self.windows.get_or_insert_default();
-        if due.seconds {
+        if due.minute_window {
             windows.minute.sample(sample, MINUTE_WINDOW_SAMPLE_MILLIS, 7);
         }
-        if due.minutes {
+        if due.hour_window {
             windows.hour.sample(sample, HOUR_WINDOW_SAMPLE_MILLIS, 7);
         }
-        if due.hour {
+        if due.day_window {
             windows.day.sample(sample, HOUR_MILLIS, 25);
         }
     }
@@ -121,7 +121,7 @@ impl Series {
 
 /// Which windows get a sample now.
 pub(super) struct DueWindows {
-    pub(super) seconds: bool,
-    pub(super) minutes: bool,
-    pub(super) hour: bool,
+    pub(super) minute_window: bool,
+    pub(super) hour_window: bool,
+    pub(super) day_window: bool,
 }

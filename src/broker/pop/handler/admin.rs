@@ -2,8 +2,8 @@
 //! are durable in the commit log.
 
 use super::goal;
-use super::reached;
 use super::respond_when;
+use super::satisfied_end;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
@@ -40,7 +40,7 @@ pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
     };
     core.pop.admin_responses.expect(to, ExpectedResponse { service_id, files });
     // Save the offsets now, so that they are written together with the other tables.
-    core.responses.files.save_offsets_now(core.turn.time.steady, &core.turn.config);
+    core.responses.metadata_writes.save_offsets_now(core.turn.time.steady, &core.turn.config);
     Ok(())
 }
 
@@ -51,14 +51,14 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
     let Some(ExpectedResponse { service_id, mut files }) = expected else { return Some(response) };
     while let Some(file) = files.pop() {
         if !core.is_saved(file) {
-            core.responses.files.respond_after_next_write(file, to, response);
+            core.responses.metadata_writes.respond_after_next_write(file, to, response);
             core.pop.admin_responses.expect(to, ExpectedResponse { service_id, files });
             return None;
         }
     }
     let since = core.turn.time.steady;
     core.ha.next_offsets_record_at = since;
-    core.pop.admin_responses.hold(HeldResponse { to, response, service_id, since, due: since });
+    core.pop.admin_responses.hold(HeldResponse { request_id: to, response, service_id, held_since: since, due: since });
     None
 }
 
@@ -66,16 +66,16 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
 /// the broker's actor), after its last append.
 pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
-        let has_offsets = !core.consumption.offsets.has_unlogged() || core.ha.next_offsets_record_at > held.since;
+        let has_offsets = !core.consumption.offsets.has_unlogged() || core.ha.next_offsets_record_at > held.held_since;
         let service = core.pop.service.as_ref().filter(|service| service.id == held.service_id && service.is_loaded);
         let applied = service.filter(|_| core.pop.admin_changes.is_empty() && has_offsets);
-        let due = held.since.plus(APPEND_TIMEOUT_MILLIS);
+        let due = held.held_since.plus(APPEND_TIMEOUT_MILLIS);
         match applied.map(|service| service.journal.end) {
             Some(journal_end) => respond_when_durable(core, held, journal_end, actions),
             None if core.turn.time.steady < due => core.pop.admin_responses.hold(HeldResponse { due, ..held }),
             None => {
                 let reason = "the change may not apply to messages in flight yet, repeat the request".to_owned();
-                actions.push(Action::Reply { to: held.to, response: Error::Busy { reason }.to_response() });
+                actions.push(Action::Reply { to: held.request_id, response: Error::Busy { reason }.to_response() });
             }
         }
     }
@@ -93,6 +93,6 @@ fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: Physic
         actions.push(Action::FlushLog);
     }
     // Waiting responses are queued in commit log order, so this one waits for the current end of the log.
-    let end = if reached(core, goal) >= required_end { PhysicalOffset(0) } else { log_end };
-    respond_when(core, vec![(held.to, held.response)], (goal, end), actions);
+    let end = if satisfied_end(core, goal) >= required_end { PhysicalOffset(0) } else { log_end };
+    respond_when(core, vec![(held.request_id, held.response)], (goal, end), actions);
 }

@@ -202,28 +202,28 @@ pub(crate) fn set_mode(
 mod tests {
     use super::*;
     use crate::broker::engine::action::Action;
-    use crate::broker::testing::{Bench, command};
+    use crate::broker::testing::{TestBroker, command};
     use crate::protocol::codes::request;
 
     /// Returns the queues assigned to each of `members` consumers, out of five queues on brokers `a` and `b`. `a2b0`
     /// means queue 2 of `a` and queue 0 of `b`, and queue -1 means all queues of a broker. Without `share_queue_num`
     /// the consumers are in pull mode.
     fn assignments(members: u64, strategy: &str, share_queue_num: Option<i32>) -> Vec<String> {
-        let mut bench = Bench::new();
-        bench.create_topic("t");
-        (1..=members).for_each(|connection| drop(bench.beat(connection, "g", &["t"])));
+        let mut test_broker = TestBroker::new();
+        test_broker.create_topic("t");
+        (1..=members).for_each(|connection| drop(test_broker.heartbeat(connection, "g", &["t"])));
         if let Some(share_queue_num) = share_queue_num {
             let mode =
                 format!(r#"{{"consumerGroup":"g","mode":"POP","popShareQueueNum":{share_queue_num},"topic":"t"}}"#);
-            assert_eq!(bench.ask(request::SET_MESSAGE_REQUEST_MODE, &[], &mode).code, 0);
-            assert!(bench.written.contains(&ConfigFile::RequestModes));
+            assert_eq!(test_broker.call(request::SET_MESSAGE_REQUEST_MODE, &[], &mode).code, 0);
+            assert!(test_broker.written_files.contains(&ConfigFile::RequestModes));
         }
         let assignment = |member| {
             let query = format!(
                 r#"{{"clientId":"client-{member}","consumerGroup":"g","strategyName":"{strategy}","topic":"t"}}"#
             );
-            bench.send(command(request::QUERY_ASSIGNMENT, &[], query));
-            let Some(Action::QueryAssignment { assignment, .. }) = bench.outside.pop() else {
+            test_broker.send(command(request::QUERY_ASSIGNMENT, &[], query));
+            let Some(Action::QueryAssignment { assignment, .. }) = test_broker.recorded_actions.pop() else {
                 panic!("the broker did not query the route")
             };
             let queues = assignment.rule.select(vec![("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1)]);

@@ -11,7 +11,7 @@ pub mod assignment;
 use super::PopEffect;
 use super::revive_log_reader::ReviveLog;
 use super::service::RETRY_MILLIS;
-use super::service::not_loaded;
+use super::service::not_loaded_error;
 use super::{AppendPurpose, BrokerProgress, Context, DeferredRequest, PopAppendTag, PopScanResult, PopState};
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::consumption::Consumption;
@@ -53,11 +53,11 @@ pub fn handle_request(
             service.is_handed_over = false;
             service.handle_request(to, client, command, &mut cx)
         }
-        _ if pop.deferred_requests.len() >= DEFERRED_REQUESTS_MAX => Err(not_loaded()),
+        _ if pop.deferred_requests.len() >= DEFERRED_REQUESTS_MAX => Err(not_loaded_error()),
         _ => {
             let until = cx.turn.time.steady.plus(DEFERRED_TIMEOUT_MILLIS);
             pop.deferred_requests.push_back(DeferredRequest {
-                to,
+                request_id: to,
                 client: client.clone(),
                 command: std::mem::take(command),
                 deadline: until,
@@ -125,7 +125,7 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
             respond(core, responses, appended_at.end, actions);
         }
         (AppendPurpose::Record { responses, .. }, service, result) => {
-            let error = result.err().unwrap_or_else(not_loaded);
+            let error = result.err().unwrap_or_else(not_loaded_error);
             if service.is_some() {
                 tracing::warn!(broker = %cx.turn.identity, %error, "cannot write POP checkpoints and acks; restarting the POP service from the state in the commit \
                      log");
@@ -171,7 +171,7 @@ fn respond_when(
     (goal, end): (Durability, PhysicalOffset),
     actions: &mut Vec<Action>,
 ) {
-    let after = if reached(core, goal) >= end {
+    let after = if satisfied_end(core, goal) >= end {
         ResponseGate::Immediate
     } else {
         ResponseGate::BestEffort { durability: goal, end }
@@ -193,14 +193,14 @@ fn goal(core: &Core) -> Durability {
         replicated_end.0 > 0 && core.turn.view.log_range().1 - replicated_end < gap_max
     };
     core.ha
-        .durability_goal(&core.turn, true)
+        .required_durability(&core.turn, true)
         .ok()
         .filter(|goal| is_within_gap(core.ha.replicated_offset(goal.replicas)))
         .unwrap_or(local_only)
 }
 
 /// Returns the offset up to which the commit log meets `goal`.
-fn reached(core: &Core, goal: Durability) -> PhysicalOffset {
+fn satisfied_end(core: &Core, goal: Durability) -> PhysicalOffset {
     let view = &core.turn.view;
     let replicated_end = core.ha.replicated_offset(goal.replicas);
     [goal.flush.then(|| view.flushed()), goal.commit.then(|| view.dispatched())]
@@ -210,14 +210,14 @@ fn reached(core: &Core, goal: Durability) -> PhysicalOffset {
 }
 
 fn progress(core: &Core) -> BrokerProgress {
-    let (view, reached) = (&core.turn.view, reached(core, goal(core)));
+    let (view, satisfied_end) = (&core.turn.view, satisfied_end(core, goal(core)));
     BrokerProgress {
         durable_end: if core.turn.is_slave() {
             PhysicalOffset(i64::MAX)
         } else {
-            core.ha.safe_end_offset(&core.turn).min(reached)
+            core.ha.safe_end_offset(&core.turn).min(satisfied_end)
         },
-        acknowledged_end: reached,
+        acknowledged_end: satisfied_end,
         has_waiters: !core.responses.waiters.is_empty(),
         timers_fired_until: view.timers_delivered_until().min(core.turn.time.wall),
     }

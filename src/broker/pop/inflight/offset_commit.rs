@@ -93,11 +93,11 @@ impl OffsetCommits {
     /// must append the matching records before the next [`OffsetCommits::finish`].
     pub fn begin(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
         let oldest_copied = self.retention_pin();
-        let mut positions = self.round.take().map(|round| round.offsets).unwrap_or_default();
+        let mut offsets = self.round.take().map(|round| round.offsets).unwrap_or_default();
         let moved = std::mem::take(&mut self.moved).into_iter();
-        positions
+        offsets
             .extend(moved.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.committable_offset()))));
-        self.round = Some(CommitRound { offsets: positions, replay_starts, end: None, oldest_copied });
+        self.round = Some(CommitRound { offsets, replay_starts, end: None, oldest_copied });
         self.oldest_copied = None;
         self.rounds_started += 1;
     }

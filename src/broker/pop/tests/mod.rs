@@ -19,7 +19,7 @@ mod unordered;
 use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::table::Table as _;
-use crate::broker::testing::{Bench, command};
+use crate::broker::testing::{TestBroker, command};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::PopResponse;
@@ -43,11 +43,11 @@ struct ReceivedMessage {
 }
 
 /// Creates a broker whose topic `t` has messages with these bodies in queue 0.
-fn broker(config_lines: &str, bodies: &[&str]) -> Bench {
-    let mut bench = Bench::with(config_lines);
-    bench.create_topic("t");
-    bodies.iter().for_each(|body| assert_eq!(bench.produce("t", 0, body, "").code, 0));
-    bench
+fn broker(config_lines: &str, bodies: &[&str]) -> TestBroker {
+    let mut broker = TestBroker::with_config(config_lines);
+    broker.create_topic("t");
+    bodies.iter().for_each(|body| assert_eq!(broker.produce("t", 0, body, "").code, 0));
+    broker
 }
 
 fn build_request(code: i32, fields: &[(&str, &str)]) -> Command {
@@ -57,18 +57,18 @@ fn build_request(code: i32, fields: &[(&str, &str)]) -> Command {
     command(code, &defaults.chain(fields.iter().copied()).collect::<Vec<_>>(), "")
 }
 
-fn call(bench: &mut Bench, code: i32, fields: &[(&str, &str)]) -> Command {
-    let id = bench.send(build_request(code, fields));
-    bench.answer(id).expect("the broker responds at once")
+fn call(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)]) -> Command {
+    let id = broker.send(build_request(code, fields));
+    broker.take_response(id).expect("the broker responds at once")
 }
 
 /// Sends a pop with a poll time of 20 s.
-fn poll(bench: &mut Bench, fields: &[(&str, &str)]) -> RequestId {
-    bench.send(build_request(request::POP_MESSAGE, &[&[("pollTime", "20000")], fields].concat()))
+fn poll(broker: &mut TestBroker, fields: &[(&str, &str)]) -> RequestId {
+    broker.send(build_request(request::POP_MESSAGE, &[&[("pollTime", "20000")], fields].concat()))
 }
 
-fn pop(bench: &mut Bench, fields: &[(&str, &str)]) -> Vec<ReceivedMessage> {
-    messages(&call(bench, request::POP_MESSAGE, fields))
+fn pop(broker: &mut TestBroker, fields: &[(&str, &str)]) -> Vec<ReceivedMessage> {
+    messages(&call(broker, request::POP_MESSAGE, fields))
 }
 
 fn messages(response: &Command) -> Vec<ReceivedMessage> {
@@ -90,7 +90,7 @@ fn messages(response: &Command) -> Vec<ReceivedMessage> {
 }
 
 /// Joins the message bodies with spaces. Each body is followed by one `'` per earlier delivery.
-fn summary(popped: &[ReceivedMessage]) -> String {
+fn bodies_with_retry_marks(popped: &[ReceivedMessage]) -> String {
     popped
         .iter()
         .map(|popped| popped.body.clone() + &"'".repeat(popped.attempts as usize))
@@ -99,35 +99,35 @@ fn summary(popped: &[ReceivedMessage]) -> String {
 }
 
 /// Returns the bodies that a poll received, with one `'` per earlier delivery, or `None` while it is still waiting.
-fn poll_result(bench: &mut Bench, id: RequestId) -> Option<String> {
-    bench.answer(id).map(|response| summary(&messages(&response)))
+fn poll_result(broker: &mut TestBroker, id: RequestId) -> Option<String> {
+    broker.take_response(id).map(|response| bodies_with_retry_marks(&messages(&response)))
 }
 
-fn call_with_handle(bench: &mut Bench, code: i32, handle: &str, extra_fields: &[(&str, &str)]) -> Command {
+fn call_with_handle(broker: &mut TestBroker, code: i32, handle: &str, extra_fields: &[(&str, &str)]) -> Command {
     let Handle { source, queue, offset, .. } = Handle::parse(handle).unwrap();
     let (topic, queue, offset) = (source.topic("t", "g"), queue.to_string(), offset.to_string());
     call(
-        bench,
+        broker,
         code,
         &[&[("topic", &*topic), ("queueId", &queue), ("offset", &offset), ("extraInfo", handle)], extra_fields]
             .concat(),
     )
 }
 
-fn ack(bench: &mut Bench, popped: &ReceivedMessage) {
-    assert_eq!(call_with_handle(bench, request::ACK_MESSAGE, &popped.handle, &[]).code, 0);
+fn ack(broker: &mut TestBroker, popped: &ReceivedMessage) {
+    assert_eq!(call_with_handle(broker, request::ACK_MESSAGE, &popped.handle, &[]).code, 0);
 }
 
 /// Changes the invisible time of a message and returns the response code.
 fn change_invisible_time(
-    bench: &mut Bench,
+    broker: &mut TestBroker,
     popped: &ReceivedMessage,
     millis: i64,
     extra_fields: &[(&str, &str)],
 ) -> i32 {
     let millis = millis.to_string();
     call_with_handle(
-        bench,
+        broker,
         request::CHANGE_MESSAGE_INVISIBLETIME,
         &popped.handle,
         &[&[("invisibleTime", &*millis)], extra_fields].concat(),
@@ -135,41 +135,41 @@ fn change_invisible_time(
     .code
 }
 
-fn committed(bench: &Bench) -> Option<i64> {
-    bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0)
+fn committed(broker: &TestBroker) -> Option<i64> {
+    broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0)
 }
 
 /// Returns the numbers of checkpoints and of acks that the metrics count for the group.
-fn checkpoint_and_ack_counts(bench: &mut Bench) -> (u64, u64) {
-    let totals = bench.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
+fn checkpoint_and_ack_counts(broker: &mut TestBroker) -> (u64, u64) {
+    let totals = broker.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
     (totals.checkpoints, totals.acks)
 }
 
-fn reset(bench: &mut Bench, offset: &str) {
+fn reset(broker: &mut TestBroker, offset: &str) {
     let fields = [("group", "g"), ("timestamp", "0"), ("isForce", "true"), ("queueId", "0"), ("offset", offset)];
-    assert_eq!(call(bench, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields).code, 0);
+    assert_eq!(call(broker, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields).code, 0);
 }
 
 /// Advances time in steps of 250 ms, to imitate a broker that wakes up for its deadlines.
-fn wait(bench: &mut Bench, millis: i64) {
-    (0..millis / 250).for_each(|_| bench.pass(250));
+fn wait(broker: &mut TestBroker, millis: i64) {
+    (0..millis / 250).for_each(|_| broker.advance_millis(250));
 }
 
 /// Restarts the broker with only its commit log and metadata tables. If `has_offsets` is false, the consumer offsets
 /// are lost as if they had never been saved.
-fn restart(bench: &mut Bench, has_offsets: bool) {
-    restart_without_turn(bench, has_offsets);
-    bench.pass(1);
+fn restart_keeping_offsets(broker: &mut TestBroker, has_offsets: bool) {
+    restart_without_turn(broker, has_offsets);
+    broker.advance_millis(1);
 }
 
 /// Restarts the broker like `restart_keeping_offsets`, but does not let it process its first batch of events (turn).
-fn restart_without_turn(bench: &mut Bench, has_offsets: bool) {
-    let core = &bench.machine.core;
+fn restart_without_turn(broker: &mut TestBroker, has_offsets: bool) {
+    let core = &broker.machine.core;
     let loaded = LoadedMetadata {
         topics: Some(core.metadata.topics.to_json()),
         groups: Some(core.metadata.groups.to_json()),
         consumer_offsets: has_offsets.then(|| core.consumption.offsets.to_json()),
         ..LoadedMetadata::default()
     };
-    bench.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, bench.now, 8).unwrap();
+    broker.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, broker.now, 8).unwrap();
 }

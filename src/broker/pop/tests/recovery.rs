@@ -8,28 +8,31 @@ use crate::store::ReadMode;
 #[test]
 fn restart_restores_acks_invisible_messages_and_valid_handles() {
     for has_offsets in [false, true] {
-        let bench = &mut broker("", &["acked", "extended", "left", "revived", "new"]);
-        let popped = pop(bench, &[("maxMsgNums", "4")]);
-        ack(bench, &popped[0]);
+        let test_broker = &mut broker("", &["acked", "extended", "left", "revived", "new"]);
+        let popped = pop(test_broker, &[("maxMsgNums", "4")]);
+        ack(test_broker, &popped[0]);
         assert_eq!(
-            [change_invisible_time(bench, &popped[1], 5_000, &[]), change_invisible_time(bench, &popped[3], 0, &[])],
+            [
+                change_invisible_time(test_broker, &popped[1], 5_000, &[]),
+                change_invisible_time(test_broker, &popped[3], 0, &[])
+            ],
             [0, 0]
         );
-        wait(bench, 1_000);
-        restart(bench, has_offsets);
-        let mut rest = pop(bench, &[]);
+        wait(test_broker, 1_000);
+        restart_keeping_offsets(test_broker, has_offsets);
+        let mut rest = pop(test_broker, &[]);
         rest.sort_by_key(|popped| popped.attempts);
-        assert_eq!(summary(&rest), "new revived'");
-        rest.iter().chain([&popped[1]]).for_each(|popped| ack(bench, popped));
-        wait(bench, 2 * INVISIBLE_MILLIS);
-        assert_eq!(summary(&pop(bench, &[])), "left'");
+        assert_eq!(bodies_with_retry_marks(&rest), "new revived'");
+        rest.iter().chain([&popped[1]]).for_each(|popped| ack(test_broker, popped));
+        wait(test_broker, 2 * INVISIBLE_MILLIS);
+        assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "left'");
     }
 }
 
 #[test]
 fn a_message_is_revived_once_wherever_the_log_is_truncated() {
     let master = &mut broker("", &["a"]);
-    assert_eq!(summary(&pop(master, &[])), "a");
+    assert_eq!(bodies_with_retry_marks(&pop(master, &[])), "a");
     wait(master, INVISIBLE_MILLIS + 500);
     // The commit log holds the message, its checkpoint, and the three records of the revive: marker, copy and ack.
     for records in 2..=5 {
@@ -40,10 +43,10 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
             let record = master.machine.store.view().record_at(at, ReadMode::Blocking).unwrap().unwrap();
             at = next.machine.store.append_raw(at, record, next.now.wall).unwrap();
         }
-        next.pass(1);
+        next.advance_millis(1);
         assert!(next.machine.store.lead());
         next.produce("t", 1, "b", "");
-        restart(next, false);
+        restart_keeping_offsets(next, false);
         wait(next, 3 * INVISIBLE_MILLIS);
         assert_eq!(next.machine.store.view().queue_range("%RETRY%g_t", QueueId(0)).max.0, 1, "{records} records");
     }
@@ -51,68 +54,71 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
 
 #[test]
 fn no_offset_passes_a_message_whose_checkpoint_is_not_on_disk() {
-    let bench = &mut broker("", &["a"]);
-    bench.jobs_run = false;
-    assert_eq!(summary(&pop(bench, &[])), "a");
-    wait(bench, 2 * INVISIBLE_MILLIS);
-    assert_eq!(committed(bench), Some(0));
-    bench.jobs_run = true;
-    wait(bench, 3 * INVISIBLE_MILLIS);
-    assert_eq!(committed(bench), Some(1));
+    let test_broker = &mut broker("", &["a"]);
+    test_broker.store_jobs_enabled = false;
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a");
+    wait(test_broker, 2 * INVISIBLE_MILLIS);
+    assert_eq!(committed(test_broker), Some(0));
+    test_broker.store_jobs_enabled = true;
+    wait(test_broker, 3 * INVISIBLE_MILLIS);
+    assert_eq!(committed(test_broker), Some(1));
 }
 
 #[test]
 fn with_sync_flush_a_response_waits_for_its_record() {
-    let bench = &mut broker("flushDiskType = \"SYNC_FLUSH\"", &["a"]);
-    bench.jobs_run = false;
-    let waiting = poll(bench, &[]);
-    assert_eq!(poll_result(bench, waiting), None);
+    let test_broker = &mut broker("flushDiskType = \"SYNC_FLUSH\"", &["a"]);
+    test_broker.store_jobs_enabled = false;
+    let waiting = poll(test_broker, &[]);
+    assert_eq!(poll_result(test_broker, waiting), None);
     let is_charge = |action: &Action| matches!(action, Action::ChargeResponse { to, bytes: 1.. } if *to == waiting);
-    assert!(bench.outside.iter().any(is_charge), "the waiting response counts towards the outbound bytes");
-    bench.jobs_run = true;
-    bench.pass(1);
-    assert_eq!(poll_result(bench, waiting).as_deref(), Some("a"));
+    assert!(
+        test_broker.recorded_actions.iter().any(is_charge),
+        "the waiting response counts towards the outbound bytes"
+    );
+    test_broker.store_jobs_enabled = true;
+    test_broker.advance_millis(1);
+    assert_eq!(poll_result(test_broker, waiting).as_deref(), Some("a"));
 }
 
 #[test]
 fn old_checkpoints_undo_neither_a_reset_nor_a_deletion() {
-    let bench = &mut broker("", &["a", "b"]);
-    pop(bench, &[]).iter().for_each(|popped| ack(bench, popped));
-    reset(bench, "1");
-    restart(bench, true);
-    assert_eq!(summary(&pop(bench, &[])), "b");
-    assert_eq!(call(bench, request::DELETE_TOPIC_IN_BROKER, &[]).code, 0);
-    bench.create_topic("t");
-    ["x", "y", "z"].iter().for_each(|body| drop(bench.produce("t", 0, body, "")));
-    restart(bench, true);
-    wait(bench, 2 * INVISIBLE_MILLIS);
-    assert_eq!(summary(&pop(bench, &[])), "x y z");
+    let test_broker = &mut broker("", &["a", "b"]);
+    pop(test_broker, &[]).iter().for_each(|popped| ack(test_broker, popped));
+    reset(test_broker, "1");
+    restart_keeping_offsets(test_broker, true);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "b");
+    assert_eq!(call(test_broker, request::DELETE_TOPIC_IN_BROKER, &[]).code, 0);
+    test_broker.create_topic("t");
+    ["x", "y", "z"].iter().for_each(|body| drop(test_broker.produce("t", 0, body, "")));
+    restart_keeping_offsets(test_broker, true);
+    wait(test_broker, 2 * INVISIBLE_MILLIS);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "x y z");
 }
 
 #[test]
-fn one_long_lease_does_not_force_a_full_replay_at_startup() {
-    let bench = &mut broker("", &["slow", "busy"]);
-    let popped = pop(bench, &[("invisibleTime", "100000")]);
+fn one_long_invisible_time_does_not_force_a_full_replay_at_startup() {
+    let test_broker = &mut broker("", &["slow", "busy"]);
+    let popped = pop(test_broker, &[("invisibleTime", "100000")]);
     (0..REPLAY_RECORDS_BASE / 2 + 10)
-        .for_each(|_| assert_eq!(change_invisible_time(bench, &popped[1], INVISIBLE_MILLIS, &[]), 0));
-    ack(bench, &popped[1]);
-    wait(bench, 3 * INVISIBLE_MILLIS);
+        .for_each(|_| assert_eq!(change_invisible_time(test_broker, &popped[1], INVISIBLE_MILLIS, &[]), 0));
+    ack(test_broker, &popped[1]);
+    wait(test_broker, 3 * INVISIBLE_MILLIS);
     assert!(
-        bench.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0)).unwrap().0
+        test_broker.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0)).unwrap().0
             > REPLAY_RECORDS_BASE
     );
-    restart(bench, true);
-    wait(bench, 8 * INVISIBLE_MILLIS);
-    assert_eq!(summary(&pop(bench, &[])), "slow'");
+    restart_keeping_offsets(test_broker, true);
+    wait(test_broker, 8 * INVISIBLE_MILLIS);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "slow'");
 }
 
 #[test]
 fn a_flush_timeout_does_not_count_as_a_delivery_attempt() {
-    let bench = &mut broker("flushDiskType = \"SYNC_FLUSH\"\nsyncFlushTimeout = 1000", &["a"]);
-    bench.jobs_run = false;
-    let waiting = poll(bench, &[]);
-    bench.pass(1_000);
-    assert_eq!(poll_result(bench, waiting).as_deref(), Some("a"));
+    let test_broker = &mut broker("flushDiskType = \"SYNC_FLUSH\"\nsyncFlushTimeout = 1000", &["a"]);
+    test_broker.store_jobs_enabled = false;
+    let waiting = poll(test_broker, &[]);
+    test_broker.advance_millis(1_000);
+    assert_eq!(poll_result(test_broker, waiting).as_deref(), Some("a"));
 }
 
 /// A checkpoint record as written by Java 5.5.0, with only the names and times changed.
@@ -120,19 +126,20 @@ const JAVA_CHECKPOINT: &str = r#"{"bm":0,"bn":"b","c":"g","d":[0,1,2],"it":10000
 
 #[test]
 fn java_handles_are_valid_while_their_checkpoint_is_in_a_timer() {
-    let bench = &mut broker("", &["acked", "extended", "left"]);
-    bench.create_group("g");
-    bench.commit("t", "g", 3);
+    let test_broker = &mut broker("", &["acked", "extended", "left"]);
+    test_broker.create_group("g");
+    test_broker.commit_offset("t", "g", 3);
     let timer = "TAGS\u{1}ck\u{2}TIMER_DELIVER_MS\u{1}1700000008000";
-    assert_eq!(bench.produce("rmq_sys_REVIVE_LOG_former", 3, JAVA_CHECKPOINT, timer).code, 0);
+    assert_eq!(test_broker.produce("rmq_sys_REVIVE_LOG_former", 3, JAVA_CHECKPOINT, timer).code, 0);
     let handle = |offset| format!("0 1699999999000 10000 3 0 b 0 {offset}");
-    assert_eq!(call_with_handle(bench, request::ACK_MESSAGE, &handle(0), &[]).code, 0);
+    assert_eq!(call_with_handle(test_broker, request::ACK_MESSAGE, &handle(0), &[]).code, 0);
     assert_eq!(
-        call_with_handle(bench, request::CHANGE_MESSAGE_INVISIBLETIME, &handle(1), &[("invisibleTime", "15000")]).code,
+        call_with_handle(test_broker, request::CHANGE_MESSAGE_INVISIBLETIME, &handle(1), &[("invisibleTime", "15000")])
+            .code,
         0
     );
     for (millis, expected) in [(8_750, ""), (3_000, "left'"), (4_000, "extended'")] {
-        wait(bench, millis);
-        assert_eq!(summary(&pop(bench, &[])), expected);
+        wait(test_broker, millis);
+        assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), expected);
     }
 }

@@ -3,101 +3,105 @@ use super::*;
 #[test]
 fn unacked_messages_are_redelivered_after_their_invisible_time() {
     for (config_lines, retry_topic) in [("", "%RETRY%g_t"), ("enableRetryTopicV2 = true", "%RETRY%g+t")] {
-        let bench = &mut broker(config_lines, &["a", "b", "c"]);
-        let popped = pop(bench, &[]);
-        assert_eq!(summary(&popped), "a b c");
-        ack(bench, &popped[1]);
-        bench.pass(INVISIBLE_MILLIS - 1);
-        assert_eq!(summary(&pop(bench, &[])), "");
-        bench.pass(1);
-        let again = pop(bench, &[]);
-        assert_eq!((&*summary(&again), &*again[0].topic), ("a' c'", "t"));
-        assert!(bench.machine.core.metadata.topics.get(retry_topic).is_some());
-        ack(bench, &again[0]);
-        bench.pass(INVISIBLE_MILLIS);
-        assert_eq!(summary(&pop(bench, &[])), "c''");
+        let test_broker = &mut broker(config_lines, &["a", "b", "c"]);
+        let popped = pop(test_broker, &[]);
+        assert_eq!(bodies_with_retry_marks(&popped), "a b c");
+        ack(test_broker, &popped[1]);
+        test_broker.advance_millis(INVISIBLE_MILLIS - 1);
+        assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
+        test_broker.advance_millis(1);
+        let again = pop(test_broker, &[]);
+        assert_eq!((&*bodies_with_retry_marks(&again), &*again[0].topic), ("a' c'", "t"));
+        assert!(test_broker.machine.core.metadata.topics.get(retry_topic).is_some());
+        ack(test_broker, &again[0]);
+        test_broker.advance_millis(INVISIBLE_MILLIS);
+        assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "c''");
     }
 }
 
 #[test]
 fn the_first_handle_stays_valid_after_extensions() {
-    let bench = &mut broker("", &["a", "b"]);
-    let popped = pop(bench, &[]);
+    let test_broker = &mut broker("", &["a", "b"]);
+    let popped = pop(test_broker, &[]);
     for _ in 0..3 {
-        popped.iter().for_each(|popped| assert_eq!(change_invisible_time(bench, popped, INVISIBLE_MILLIS, &[]), 0));
-        bench.pass(INVISIBLE_MILLIS - 1);
+        popped
+            .iter()
+            .for_each(|popped| assert_eq!(change_invisible_time(test_broker, popped, INVISIBLE_MILLIS, &[]), 0));
+        test_broker.advance_millis(INVISIBLE_MILLIS - 1);
     }
-    assert_eq!(summary(&pop(bench, &[])), "");
-    assert_eq!(change_invisible_time(bench, &popped[0], 0, &[("exactHandle", "true")]), 208);
-    ack(bench, &popped[0]);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
+    assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[("exactHandle", "true")]), 208);
+    ack(test_broker, &popped[0]);
     assert_eq!(
-        change_invisible_time(bench, &popped[0], 0, &[]),
+        change_invisible_time(test_broker, &popped[0], 0, &[]),
         208,
         "an acknowledged message is not put in flight again"
     );
-    bench.pass(1);
-    assert_eq!(summary(&pop(bench, &[])), "b'");
+    test_broker.advance_millis(1);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "b'");
 }
 
 #[test]
 fn suspending_a_message_does_not_count_as_an_attempt() {
-    let bench = &mut broker("", &["a"]);
-    let popped = pop(bench, &[]);
-    assert_eq!(change_invisible_time(bench, &popped[0], 0, &[("suspend", "true"), ("exactHandle", "true")]), 0);
-    assert_eq!(summary(&pop(bench, &[])), "a");
+    let test_broker = &mut broker("", &["a"]);
+    let popped = pop(test_broker, &[]);
+    assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[("suspend", "true"), ("exactHandle", "true")]), 0);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a");
 }
 
 #[test]
 fn a_repeated_pop_gets_the_same_messages() {
     for order in ["false", "true"] {
-        let bench = &mut broker("", &["a", "b", "c"]);
+        let test_broker = &mut broker("", &["a", "b", "c"]);
         let attempt_id = |id| [("attemptId", id), ("maxMsgNums", "2"), ("order", order)];
-        let first = pop(bench, &attempt_id("1"));
-        restart(bench, false);
-        let second = pop(bench, &attempt_id("1"));
-        assert_eq!([summary(&first), summary(&second)], ["a b", "a b"]);
-        ack(bench, &first[0]);
-        ack(bench, &second[1]);
-        wait(bench, 2 * INVISIBLE_MILLIS);
-        assert_eq!(summary(&pop(bench, &attempt_id("2"))), "c");
+        let first = pop(test_broker, &attempt_id("1"));
+        restart_keeping_offsets(test_broker, false);
+        let second = pop(test_broker, &attempt_id("1"));
+        assert_eq!([bodies_with_retry_marks(&first), bodies_with_retry_marks(&second)], ["a b", "a b"]);
+        ack(test_broker, &first[0]);
+        ack(test_broker, &second[1]);
+        wait(test_broker, 2 * INVISIBLE_MILLIS);
+        assert_eq!(bodies_with_retry_marks(&pop(test_broker, &attempt_id("2"))), "c");
     }
 }
 
 #[test]
 fn a_batch_is_one_record_and_the_offset_follows_the_last_ack() {
-    let bench = &mut broker("", &["a", "b", "c"]);
-    let popped = pop(bench, &[]);
-    let time = bench.now.wall;
+    let test_broker = &mut broker("", &["a", "b", "c"]);
+    let popped = pop(test_broker, &[]);
+    let time = test_broker.now.wall;
     let body =
         format!(r#"{{"acks":[{{"b":"BQ==","c":"g","it":10000,"pt":{time},"q":0,"r":"0","rq":0,"so":0,"t":"t"}}]}}"#);
-    assert_eq!(bench.ask(request::BATCH_ACK_MESSAGE, &[], &body).code, 0);
-    assert_eq!(bench.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max.0, 2);
-    assert_eq!(committed(bench), Some(0));
-    ack(bench, &popped[1]);
-    assert_eq!(committed(bench), Some(3));
+    assert_eq!(test_broker.call(request::BATCH_ACK_MESSAGE, &[], &body).code, 0);
+    assert_eq!(test_broker.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max.0, 2);
+    assert_eq!(committed(test_broker), Some(0));
+    ack(test_broker, &popped[1]);
+    assert_eq!(committed(test_broker), Some(3));
 }
 
 #[test]
 fn queues_are_served_round_robin() {
-    let bench = &mut broker("", &["a", "a"]);
-    (0..2).for_each(|_| drop(bench.produce("t", 1, "b", "")));
-    let [first, second] = [(); 2].map(|()| call(bench, request::POP_MESSAGE, &[("maxMsgNums", "1")]));
-    assert_ne!(summary(&messages(&first)), summary(&messages(&second)));
+    let test_broker = &mut broker("", &["a", "a"]);
+    (0..2).for_each(|_| drop(test_broker.produce("t", 1, "b", "")));
+    let [first, second] = [(); 2].map(|()| call(test_broker, request::POP_MESSAGE, &[("maxMsgNums", "1")]));
+    assert_ne!(bodies_with_retry_marks(&messages(&first)), bodies_with_retry_marks(&messages(&second)));
     assert_eq!([&first, &second].map(|answer| answer.ext.get("restNum")), [Some("3"), Some("2")]);
 }
 
 #[test]
 fn initial_offset_of_a_new_group_matches_java() {
-    let first = |config_lines, mode| summary(&pop(&mut broker(config_lines, &["a", "b"]), &[("initMode", mode)]));
+    let first = |config_lines, mode| {
+        bodies_with_retry_marks(&pop(&mut broker(config_lines, &["a", "b"]), &[("initMode", mode)]))
+    };
     let old = "initPopOffsetByCheckMsgInMem = false";
     assert_eq!([first("", "1"), first(old, "0"), first(old, "1")], ["a b", "a b", "b"]);
 }
 
 #[test]
 fn invalid_requests_are_rejected_with_a_reason() {
-    let bench = &mut broker("", &["a"]);
+    let test_broker = &mut broker("", &["a"]);
     let mut check = |code, fields: &[(&str, &str)], expected: i32, expected_remark: &str| {
-        let Command { code, remark, .. } = call(bench, code, fields);
+        let Command { code, remark, .. } = call(test_broker, code, fields);
         assert!(
             code == expected && remark.as_ref().unwrap().contains(expected_remark),
             "{fields:?}: {code} {remark:?}"
@@ -118,64 +122,68 @@ fn invalid_requests_are_rejected_with_a_reason() {
 
 #[test]
 fn extreme_invisible_and_poll_times_do_not_overflow() {
-    let bench = &mut broker("", &["a"]);
+    let test_broker = &mut broker("", &["a"]);
     let longest = i64::MAX.to_string();
-    let popped = pop(bench, &[("invisibleTime", &longest), ("pollTime", &longest)]);
-    restart(bench, true);
-    assert_eq!([i64::MAX, i64::MIN].map(|millis| change_invisible_time(bench, &popped[0], millis, &[])), [0, 0]);
-    assert_eq!(summary(&pop(bench, &[])), "a'");
+    let popped = pop(test_broker, &[("invisibleTime", &longest), ("pollTime", &longest)]);
+    restart_keeping_offsets(test_broker, true);
+    assert_eq!([i64::MAX, i64::MIN].map(|millis| change_invisible_time(test_broker, &popped[0], millis, &[])), [0, 0]);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a'");
 }
 
 #[test]
 fn lag_counts_what_is_in_flight_until_its_ack() {
-    let bench = &mut broker("", &["a", "b", "c"]);
-    let lag = |bench: &mut Bench| {
-        let lags = bench.snapshot().lags;
+    let test_broker = &mut broker("", &["a", "b", "c"]);
+    let lag = |test_broker: &mut TestBroker| {
+        let lags = test_broker.snapshot().lags;
         lags.iter().map(|lag| (lag.is_retry, lag.lag_messages, lag.inflight_messages)).collect::<Vec<_>>()
     };
-    let popped = pop(bench, &[("maxMsgNums", "2")]);
-    ack(bench, &popped[1]);
-    assert_eq!(lag(bench), [(false, 2, 1)]);
-    bench.pass(INVISIBLE_MILLIS);
-    assert_eq!(lag(bench), [(true, 1, 0), (false, 1, 0)]);
-    pop(bench, &[]).iter().for_each(|popped| ack(bench, popped));
-    assert_eq!(lag(bench), [(true, 0, 0), (false, 0, 0)]);
-    let totals = bench.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
+    let popped = pop(test_broker, &[("maxMsgNums", "2")]);
+    ack(test_broker, &popped[1]);
+    assert_eq!(lag(test_broker), [(false, 2, 1)]);
+    test_broker.advance_millis(INVISIBLE_MILLIS);
+    assert_eq!(lag(test_broker), [(true, 1, 0), (false, 1, 0)]);
+    pop(test_broker, &[]).iter().for_each(|popped| ack(test_broker, popped));
+    assert_eq!(lag(test_broker), [(true, 0, 0), (false, 0, 0)]);
+    let totals = test_broker.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
     assert_eq!((totals.messages, totals.checkpoints, totals.acks, totals.revived), (3, 2, 2, 1));
 }
 
 #[test]
 fn higher_priorities_come_first_also_on_redelivery() {
     for (ascends, expected) in [("true", ["1 7 0 0", "1' 7' 0' 0'"]), ("false", ["0 0 1 7", "0' 0' 1' 7'"])] {
-        let bench = &mut Bench::with(&format!("useSeparateRetryQueue = true\npriorityOrderAsc = {ascends}"));
+        let broker =
+            &mut TestBroker::with_config(&format!("useSeparateRetryQueue = true\npriorityOrderAsc = {ascends}"));
         let topic =
             [crate::broker::testing::topic_fields("t"), vec![("attributes", "+message.type=PRIORITY")]].concat();
-        assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &topic, "").code, 0);
+        assert_eq!(broker.call(request::UPDATE_AND_CREATE_TOPIC, &topic, "").code, 0);
         for priority in ["0", "1", "0", "7"] {
-            bench.produce("t", 0, priority, &format!("{}\u{1}{priority}", key::PRIORITY));
+            broker.produce("t", 0, priority, &format!("{}\u{1}{priority}", key::PRIORITY));
         }
         for expected in expected {
-            assert_eq!([(); 4].map(|()| summary(&pop(bench, &[("maxMsgNums", "1")]))).join(" "), expected);
-            bench.pass(INVISIBLE_MILLIS);
+            assert_eq!(
+                [(); 4].map(|()| bodies_with_retry_marks(&pop(broker, &[("maxMsgNums", "1")]))).join(" "),
+                expected
+            );
+            broker.advance_millis(INVISIBLE_MILLIS);
         }
     }
 }
 
 #[test]
 fn priority_factor_sets_the_share_of_pops_served_by_priority() {
-    let bench = &mut Bench::new();
+    let broker = &mut TestBroker::new();
     let topic = [crate::broker::testing::topic_fields("t"), vec![("attributes", "+message.type=PRIORITY")]].concat();
-    assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &topic, "").code, 0);
+    assert_eq!(broker.call(request::UPDATE_AND_CREATE_TOPIC, &topic, "").code, 0);
     for priority in ["0", "1"].repeat(100) {
-        bench.produce("t", 0, priority, &format!("{}\u{1}{priority}", key::PRIORITY));
+        broker.produce("t", 0, priority, &format!("{}\u{1}{priority}", key::PRIORITY));
     }
     // The pops that ignore priority rotate through the queues, so about half of them also start with the higher
     // priority.
     for (factor, expected) in [("100", 100), ("60", 80), ("0", 50)] {
         let group = format!(r#"{{"groupName":"{factor}","attributes":{{"+priority.factor":"{factor}"}}}}"#);
-        assert_eq!(bench.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
+        assert_eq!(broker.call(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
         let fields = [("consumerGroup", factor), ("maxMsgNums", "1")];
-        let higher = (0..100).filter(|_| summary(&pop(bench, &fields)) == "1").count();
+        let higher = (0..100).filter(|_| bodies_with_retry_marks(&pop(broker, &fields)) == "1").count();
         assert!(higher.abs_diff(expected) <= 5, "{higher} with {factor}");
     }
 }
@@ -183,16 +191,16 @@ fn priority_factor_sets_the_share_of_pops_served_by_priority() {
 #[test]
 fn the_old_retry_topic_is_drained_after_a_switch_to_the_new_one() {
     for (reads_v1, expected) in [(true, ["a'", "a''"]), (false, ["", ""])] {
-        let bench = &mut broker("", &["a"]);
-        pop(bench, &[]);
-        wait(bench, 2 * INVISIBLE_MILLIS);
+        let test_broker = &mut broker("", &["a"]);
+        pop(test_broker, &[]);
+        wait(test_broker, 2 * INVISIBLE_MILLIS);
         let config_lines = format!("enableRetryTopicV2 = true\nretrieveMessageFromPopRetryTopicV1 = {reads_v1}");
-        let config = &mut bench.machine.core.turn.config;
-        *config = crate::broker::testing::broker(&config.store.root, &config_lines);
-        restart(bench, true);
+        let config = &mut test_broker.machine.core.turn.config;
+        *config = crate::broker::testing::broker_config(&config.store.root, &config_lines);
+        restart_keeping_offsets(test_broker, true);
         for expected in expected {
-            assert_eq!(summary(&pop(bench, &[])), expected);
-            bench.pass(INVISIBLE_MILLIS);
+            assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), expected);
+            test_broker.advance_millis(INVISIBLE_MILLIS);
         }
     }
 }

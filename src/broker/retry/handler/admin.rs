@@ -97,7 +97,7 @@ impl<'a> RetryTopics<'a> {
         let cursor = self.pop.leases()?.cursor(&GroupQueue { topic_group: topic_group.clone(), id });
         match cursor.filter(|cursor| cursor.committed == self.offsets.committed(topic_group, id)) {
             Some(cursor) => Some(cursor.committable_offset()),
-            None => self.offsets.pull_position(&topic_group.topic, &topic_group.group, id),
+            None => self.offsets.pull_offset(&topic_group.topic, &topic_group.group, id),
         }
     }
 

@@ -42,7 +42,7 @@ const FIRST_RETRY_LEVEL: i32 = 3;
 /// A send-back whose message is being looked up.
 #[derive(Debug)]
 pub struct SendBack {
-    to: RequestId,
+    request_id: RequestId,
     physical_offset: PhysicalOffset,
     group: Arc<str>,
     retry_queues: i32,
@@ -54,8 +54,8 @@ pub struct SendBack {
 
 impl SendBack {
     /// Returns the id of the request that awaits the response.
-    pub(in crate::broker) fn to(&self) -> RequestId {
-        self.to
+    pub(in crate::broker) fn request_id(&self) -> RequestId {
+        self.request_id
     }
 
     /// Returns the delay level that the client requested or, if it left the choice to the broker, one that rises with
@@ -80,7 +80,7 @@ impl Core {
             return Ok(());
         }
         let send_back = SendBack {
-            to,
+            request_id: to,
             physical_offset: header.offset,
             group,
             retry_queues: settings.retry_queue_nums,
@@ -137,7 +137,7 @@ pub(in crate::broker) fn on_send_back_record(
     let is_deleted = |topic| turn.view.is_deleted_after(topic, message.physical_offset) == Some(true);
     let retried_topic = message.property(key::RETRY_TOPIC).filter(|_| topic_name::is_retry(message.topic));
     if is_deleted(retried_topic.unwrap_or(message.topic)) {
-        actions.push(Action::Reply { to: send_back.to, response: crate::broker::engine::request::ok() });
+        actions.push(Action::Reply { to: send_back.request_id, response: crate::broker::engine::request::ok() });
         return Ok(());
     }
     let mut properties = message.properties_text().into_owned();
@@ -185,7 +185,7 @@ pub(in crate::broker) fn on_send_back_record(
         // Keep the original properties: bytes that are not valid UTF-8 grew when they were converted to text.
         copy.properties = record.slice_ref(message.properties);
     }
-    let (to, group) = (send_back.to, Arc::clone(&send_back.group));
+    let (to, group) = (send_back.request_id, Arc::clone(&send_back.group));
     if turn.is_slave() {
         actions.push(escape(
             catalogue,
@@ -196,7 +196,7 @@ pub(in crate::broker) fn on_send_back_record(
     }
     // A DLedger group waits for replication: the consumer's offset passes the message next, and may reach the next
     // master before this copy does.
-    let goal = leadership.durability_goal(turn, leadership.replica().is_some())?;
+    let goal = leadership.required_durability(turn, leadership.replica().is_some())?;
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability: goal };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())

@@ -56,7 +56,7 @@ impl ActorHost {
         }
         let with_permit = |id| Some((self.connections.get(&id)?.clone(), self.backpressure.permits.remove(&id)));
         let recipients = recipients.into_iter().filter_map(with_permit).collect();
-        self.resources.readers.scan_for(scan, recipients);
+        self.resources.readers.scan_for_recipients(scan, recipients);
     }
 
     pub(super) fn await_capacity(&mut self, congested: Vec<Connection>) {

@@ -46,7 +46,7 @@ impl ActorHost {
     /// number of write queues of its topic.
     pub(super) fn escape(&self, message: NewMessage, queues: i32, then: AfterEscape) {
         let (done, stored) = oneshot::channel();
-        let refused = self.resources.escapes.try_send(EscapeRequest { message, queues, done }).err();
+        let refused = self.resources.escapes.try_send(EscapeRequest { message, write_queues: queues, done }).err();
         let results = self.resources.results.clone();
         let task = async move {
             let result = match refused {

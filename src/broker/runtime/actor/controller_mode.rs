@@ -27,7 +27,7 @@ impl ActorHost {
     pub(super) fn follow_master(&self, term: Term, master: Upstream) {
         let leader = LeaderEndpoint { term: Some(term), ..master.leader() };
         self.resources.leader.send_if_modified(|known| std::mem::replace(known, leader.clone()) != leader);
-        self.follow_leader(master);
+        self.set_upstream(master);
     }
 
     /// Publishes the replica's status to the container, and signals when a requested handover has finished.

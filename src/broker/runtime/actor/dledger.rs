@@ -20,7 +20,7 @@ use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
 /// The maximum number of Raft events that the actor handles in one batch.
-pub(super) const ENVELOPES_MAX: usize = 64;
+pub(super) const RAFT_EVENTS_MAX: usize = 64;
 
 /// In-process replication links to the members of the same group that run in this container.
 pub type LocalLinks = BTreeMap<MemberId, LocalLink>;
@@ -38,7 +38,7 @@ impl ActorHost {
         let Some(member) = core.ha.dledger_member() else { return };
         let envelope = Envelope { group: Arc::clone(member.group()), from: member.me(), to, message };
         // Raft tolerates lost messages, so a full queue drops the message instead of blocking the broker.
-        if let Err(refused) = self.resources.envelopes.try_send(envelope) {
+        if let Err(refused) = self.resources.outgoing_raft_messages.try_send(envelope) {
             tracing::debug!(broker = %self.resources.owner, %to, %refused, "dropped a Raft message that could not be queued");
         }
     }

@@ -15,7 +15,7 @@ use crate::protocol::requests::{Port, Requirement};
 use crate::remoting::Request;
 
 /// The maximum number of stalls remembered.
-const WRITES_MAX: usize = 64;
+const STALLS_MAX: usize = 64;
 
 /// A write counts as a stall if it takes at least the send wait limit divided by this.
 const STALL_THRESHOLD_DIVISOR: u32 = 10;
@@ -30,7 +30,7 @@ impl WriteStalls {
         if elapsed * STALL_THRESHOLD_DIVISOR < limit {
             return;
         }
-        if self.0.len() == WRITES_MAX {
+        if self.0.len() == STALLS_MAX {
             self.0.pop_front();
         }
         self.0.push_back((started_at, started_at + elapsed));
@@ -48,7 +48,7 @@ impl WriteStalls {
 
 /// Returns whether the Java broker handles this request code in its send thread pool.
 pub(in crate::broker) fn is_send(code: i32) -> bool {
-    Port::Broker.policy(code).is_some_and(|terms| matches!(terms.needs, Requirement::Write | Requirement::GiveBack))
+    Port::Broker.policy(code).is_some_and(|policy| matches!(policy.needs, Requirement::Write | Requirement::GiveBack))
 }
 
 impl ActorHost {

@@ -54,7 +54,7 @@ impl Host for ActorHost {
     }
 
     fn poll_event(&mut self) -> Option<Event> {
-        self.low_load.events()
+        self.low_load.take_event()
     }
 
     fn execute(&mut self, core: &Core, action: Action) {
@@ -71,7 +71,7 @@ impl Host for ActorHost {
                     self.resources.readers.query(query, slot);
                 }
             }
-            Action::QueryAssignment { to, assignment: share } => self.query_assignment(to, share),
+            Action::QueryAssignment { to, assignment } => self.query_assignment(to, assignment),
             Action::ReadRecord { at, then } => self.resources.readers.read_record(at, then),
             Action::ReadDelayed { level, from } => self.resources.readers.read_delayed(level, from),
             Action::Scan(scan) => self.scan(scan),
@@ -84,13 +84,13 @@ impl Host for ActorHost {
             Action::SaveSlaves { content } => self.save_slaves(content),
             Action::RegisterTopics => drop(self.resources.registration.send_replace(core.registration_info())),
             Action::SetPresence(presence) => drop(self.resources.presence.send_replace(presence)),
-            Action::SetUpstream(upstream) => self.follow_leader(upstream),
-            Action::FollowMember { term, leader, request_address: requests } => {
-                self.follow_member(core, term, leader, requests)
+            Action::SetUpstream(upstream) => self.set_upstream(upstream),
+            Action::FollowMember { term, leader, request_address } => {
+                self.follow_member(core, term, leader, request_address)
             }
             Action::FollowMaster { term, master } => self.follow_master(term, master),
             Action::SaveReplicaFile { file, path, content } => self.save_replica_file(file, path, content),
-            Action::SaveRaftState { hard_state: hard } => self.save_raft_state(hard),
+            Action::SaveRaftState { hard_state } => self.save_raft_state(hard_state),
             Action::SendRaftMessage { to, message } => self.send_raft_message(core, to, message),
             Action::CallMember { address, command, timeout_millis, then } => {
                 self.call_member(Some(address), command, timeout_millis, then);

@@ -44,7 +44,7 @@ pub(super) struct LowLoadPath {
     responses: Vec<UnsentResponse>,
     responses_max: usize,
     /// Results of inline reads, which the machine handles in the same turn.
-    events: VecDeque<Event>,
+    take_event: VecDeque<Event>,
 }
 
 impl LowLoadPath {
@@ -78,8 +78,8 @@ impl LowLoadPath {
     }
 
     /// Takes the next event that the machine must handle in this turn.
-    pub(super) fn events(&mut self) -> Option<Event> {
-        self.events.pop_front()
+    pub(super) fn take_event(&mut self) -> Option<Event> {
+        self.take_event.pop_front()
     }
 
     fn buffer_response(&mut self, unsent: UnsentResponse) {
@@ -107,12 +107,12 @@ impl ActorHost {
         }
         match self.resources.readers.try_pull_inline(pull, slot) {
             InlineRead::Found { slot, response, pulled } => {
-                self.low_load.events.push_back(Event::PullCompleted(pulled));
+                self.low_load.take_event.push_back(Event::PullCompleted(pulled));
                 self.respond(slot, response);
             }
             InlineRead::Empty(inbound) => {
                 if let Some(Input::Event(event)) = self.to_input(inbound) {
-                    self.low_load.events.push_back(event);
+                    self.low_load.take_event.push_back(event);
                 }
             }
             InlineRead::Deferred => {}

@@ -46,7 +46,7 @@ use crate::replication::sender::LogState;
 use crate::store::{JobDone, ReadResult};
 
 use self::backpressure::Backpressure;
-use self::replication::INCOMING_MAX;
+use self::replication::LINK_EVENTS_MAX;
 use super::handle::{Control, Exit, MailboxRequest};
 use super::readers::Readers;
 use crate::broker::engine::action::RegistrationInfo;
@@ -66,7 +66,7 @@ use crate::broker::metrics::stages::StageMetrics;
 use crate::broker::pull::long_poll::Pull;
 use batching::RecentConnections;
 pub use dledger::LocalLinks;
-use dledger::{ENVELOPES_MAX, FollowedLeader, is_write_completion};
+use dledger::{FollowedLeader, RAFT_EVENTS_MAX, is_write_completion};
 use fast_failure::WriteStalls;
 pub(super) use fast_failure::is_send;
 use low_load_path::LowLoadPath;
@@ -112,7 +112,7 @@ pub(crate) struct ActorResources {
     pub(crate) missed_closes: Arc<AtomicBool>,
     pub(super) inbound: Receiver<Inbound>,
     /// Events from the replication links.
-    pub(crate) incoming: Receiver<LinkEvent>,
+    pub(crate) link_events: Receiver<LinkEvent>,
     /// Publishes the state of the commit log to the replication links.
     pub(crate) log: watch::Sender<LogState>,
     pub(crate) epoch_file: PathBuf,
@@ -137,7 +137,7 @@ pub(crate) struct ActorResources {
     /// Incoming Raft events from other members of the DLedger group.
     pub(super) raft_events: Receiver<crate::raft::Event>,
     /// Outgoing Raft messages.
-    pub(crate) envelopes: Sender<Envelope>,
+    pub(crate) outgoing_raft_messages: Sender<Envelope>,
     /// Links to the DLedger members that run in this process.
     pub(super) local_links: watch::Receiver<LocalLinks>,
     /// Publishes the elected leader to replicate from.
@@ -158,7 +158,7 @@ pub(crate) struct ActorResources {
 pub(crate) struct Actor {
     machine: Machine,
     inputs: Inputs,
-    pulled: Vec<PullCompleted>,
+    completed_pulls: Vec<PullCompleted>,
     host: ActorHost,
 }
 
@@ -178,7 +178,7 @@ struct ActorHost {
     /// The number of store jobs and file writes that are queued or running on the I/O pool.
     jobs_in_flight: usize,
     /// The log state last published to the replication links.
-    published: LogState,
+    published_log_state: LogState,
     /// The catch-up status last published to the container.
     replication_status: Option<CatchUpStatus>,
     followed: FollowedLeader,
@@ -195,7 +195,7 @@ struct ActorHost {
 struct InputBuffers {
     requests: Vec<MailboxRequest>,
     results: Vec<Inbound>,
-    incoming: Vec<LinkEvent>,
+    link_events: Vec<LinkEvent>,
     raft_events: Vec<crate::raft::Event>,
 }
 
@@ -204,7 +204,7 @@ impl Actor {
         let published = resources.log.borrow().clone();
         let replication_status = *resources.replication_status.borrow();
         let host = ActorHost {
-            published,
+            published_log_state: published,
             replication_status,
             time_slice: TimeSlice::default(),
             low_load: LowLoadPath::default(),
@@ -223,7 +223,7 @@ impl Actor {
             day: 0,
             day_refreshed_at: None,
         };
-        Actor { machine, inputs: Inputs::default(), pulled: Vec::new(), host }
+        Actor { machine, inputs: Inputs::default(), completed_pulls: Vec::new(), host }
     }
 
     /// Runs until the broker is stopped or has failed.
@@ -243,7 +243,7 @@ impl Actor {
                 alarm_deadline = Some(deadline);
                 alarm.set(tokio::time::sleep(self.host.time_until(deadline)));
             }
-            let InputBuffers { requests, results, incoming, raft_events } = &mut buffers;
+            let InputBuffers { requests, results, link_events: incoming, raft_events } = &mut buffers;
             let resources = &mut self.host.resources;
             tokio::select! {
                 biased;
@@ -255,10 +255,10 @@ impl Actor {
                     }
                     control => self.handle_control(control),
                 },
-                _ = resources.raft_events.recv_many(raft_events, ENVELOPES_MAX) => {}
+                _ = resources.raft_events.recv_many(raft_events, RAFT_EVENTS_MAX) => {}
                 _ = resources.inbound.recv_many(results, RESULTS_MAX) => {}
                 1.. = resources.mailbox.recv_many(requests, TURN_REQUESTS) => {}
-                _ = resources.incoming.recv_many(incoming, INCOMING_MAX) => {}
+                _ = resources.link_events.recv_many(incoming, LINK_EVENTS_MAX) => {}
                 seen = &mut members => {
                     members.set(changed(seen));
                     self.on_members_updated();
@@ -292,17 +292,17 @@ impl Actor {
     /// Receives the other waiting inputs and handles them in one turn, or in several if the requests exceed
     /// [`TURN_BYTES`].
     fn drain(&mut self, buffers: &mut InputBuffers) {
-        let InputBuffers { requests, results, incoming, raft_events } = buffers;
+        let InputBuffers { requests, results, link_events: incoming, raft_events } = buffers;
         let resources = &mut self.host.resources;
         fill(requests, TURN_REQUESTS, || resources.mailbox.try_recv().ok());
         fill(results, RESULTS_MAX, || resources.inbound.try_recv().ok());
-        fill(incoming, INCOMING_MAX, || resources.incoming.try_recv().ok());
-        fill(raft_events, ENVELOPES_MAX, || resources.raft_events.try_recv().ok());
+        fill(incoming, LINK_EVENTS_MAX, || resources.link_events.try_recv().ok());
+        fill(raft_events, RAFT_EVENTS_MAX, || resources.raft_events.try_recv().ok());
         let dequeued_at = resources.env.clock.monotonic();
         resources.stages.on_turn_started(dequeued_at);
-        resources.readers.take_completed_pulls(&mut self.pulled);
+        resources.readers.take_completed_pulls(&mut self.completed_pulls);
         raft_events.drain(..).for_each(|event| self.inputs.push(Input::Event(Event::Raft(event))));
-        self.pulled.drain(..).for_each(|pulled| self.inputs.push(Input::Event(Event::PullCompleted(pulled))));
+        self.completed_pulls.drain(..).for_each(|pulled| self.inputs.push(Input::Event(Event::PullCompleted(pulled))));
         results.drain(..).filter_map(|result| self.host.to_input(result)).for_each(|input| self.inputs.push(input));
         incoming.drain(..).for_each(|message| self.inputs.push(Input::Replication(message)));
         let count = requests.len();
@@ -310,16 +310,16 @@ impl Actor {
         self.host.low_load.begin_turn(count, self.host.recent_connections.has_many());
         let send_wait = self.machine.core.turn.config.requests.send_wait;
         let mut bytes = 0;
-        for mail in requests.drain(..) {
+        for mailbox_request in requests.drain(..) {
             if bytes >= TURN_BYTES && !self.inputs.must_yield() {
                 self.turn();
                 bytes = 0;
             }
-            bytes += mail.request.reply.request_bytes();
-            if let Some(received_at) = mail.request.reply.entered() {
+            bytes += mailbox_request.request.reply.request_bytes();
+            if let Some(received_at) = mailbox_request.request.reply.entered() {
                 self.host.resources.stages.queue.record_duration(dequeued_at.saturating_sub(received_at));
             }
-            self.host.accept_request(mail, send_wait, &mut self.inputs);
+            self.host.accept_request(mailbox_request, send_wait, &mut self.inputs);
         }
         let is_idle = count == 0 && self.inputs.is_empty();
         self.turn();

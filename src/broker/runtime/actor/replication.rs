@@ -9,12 +9,12 @@ use crate::broker::engine::machine::Machine;
 use crate::broker::ha::upstream::Upstream;
 
 /// The maximum number of replication link events that the actor handles in one batch.
-pub(super) const INCOMING_MAX: usize = 64;
+pub(super) const LINK_EVENTS_MAX: usize = 64;
 
 impl ActorHost {
     /// Publishes the addresses of the upstream, the broker to replicate from, to the slave's tasks. The container adds
     /// an in-process link if that broker runs in this process.
-    pub(super) fn follow_leader(&self, upstream: Upstream) {
+    pub(super) fn set_upstream(&self, upstream: Upstream) {
         self.resources.upstream.send_if_modified(|current| {
             let is_unchanged = current.address == upstream.address && current.ha_address == upstream.ha_address;
             if !is_unchanged {
@@ -43,8 +43,8 @@ impl ActorHost {
             leadership.group.is_acting() || *self.resources.is_acting_master.borrow() && !schedule.delays.is_idle();
         publish_flag(&self.resources.is_acting_master, is_acting_master);
         let state = machine.log_state();
-        if state != self.published {
-            self.published = state.clone();
+        if state != self.published_log_state {
+            self.published_log_state = state.clone();
             self.resources.log.send_replace(state);
         }
     }

@@ -42,31 +42,31 @@ impl Core {
         &mut self,
         level: usize,
         from: QueueOffset,
-        units: Result<Vec<DelayedEntry>, String>,
+        entries: Result<Vec<DelayedEntry>, String>,
         actions: &mut Vec<Action>,
     ) {
-        let units = match units {
-            Ok(units) => units,
+        let entries = match entries {
+            Ok(entries) => entries,
             Err(reason) => {
                 tracing::warn!(broker = %self.turn.identity, level, reason, "cannot read a delay level; the read will be retried");
                 self.schedule.delays.on_read_done(level, from, &[], Some(self.turn.time.plus(RETRY_MILLIS)));
                 return;
             }
         };
-        let mut next = units.first().map_or(from, |unit| unit.offset);
+        let mut next = entries.first().map_or(from, |entry| entry.offset);
         if next > from {
             record_missing(&mut self.schedule, &self.ha, &self.turn, level, from);
         }
         let mut delivering = Vec::new();
         let mut wait = None;
-        for unit in units {
-            if unit.is_copied_forward == Some(true) && self.turn.config.timers.enabled && !self.turn.is_slave() {
-                next = unit.offset + 1;
+        for entry in entries {
+            if entry.is_copied_forward == Some(true) && self.turn.config.timers.enabled && !self.turn.is_slave() {
+                next = entry.offset + 1;
                 continue;
             }
-            let due = self.schedule.delays.due(self.turn.time, level, unit.offset, unit.due);
+            let due = self.schedule.delays.due(self.turn.time, level, entry.offset, entry.due);
             let timer =
-                unit.record.as_ref().and_then(|record| to_replacement_timer(&self.metadata, &self.turn, record, due));
+                entry.record.as_ref().and_then(|record| to_replacement_timer(&self.metadata, &self.turn, record, due));
             if let (
                 Due::At(due),
                 None | Some(Err(UndeliveredReason::TopicDeletionPending | UndeliveredReason::Unreadable)),
@@ -77,38 +77,38 @@ impl Core {
             }
             // Retention selected the message's file after this read began. Read again, to check whether the message was
             // already copied forward.
-            if matches!(timer, Some(Ok(_))) && unit.is_copied_forward.is_none() {
+            if matches!(timer, Some(Ok(_))) && entry.is_copied_forward.is_none() {
                 wait = Some(self.turn.time);
                 break;
             }
             if !self.ha.may_start_deliveries(&self.turn) {
                 break;
             }
-            let due = unit.record.as_ref().map(|record| due_message(&self.metadata, &self.turn, record));
+            let due = entry.record.as_ref().map(|record| due_message(&self.metadata, &self.turn, record));
             if matches!(due, Some(Err(UndeliveredReason::TopicDeletionPending))) {
                 wait = Some(self.turn.time.plus(RETRY_MILLIS));
                 break;
             }
-            next = unit.offset + 1;
+            next = entry.offset + 1;
             if matches!(due, Some(Err(UndeliveredReason::Cancelled))) {
                 continue;
             }
             // A message that retention has deleted or that cannot be parsed is undeliverable, and must not block the
             // level.
             let Some(Ok(message)) = due else {
-                tracing::warn!(broker = %self.turn.identity, level, offset = %unit.offset, "delayed message is gone");
-                if let Some(member) = self.ha.log.member.as_mut().filter(|_| unit.is_corrupt) {
+                tracing::warn!(broker = %self.turn.identity, level, offset = %entry.offset, "delayed message is gone");
+                if let Some(member) = self.ha.log.member.as_mut().filter(|_| entry.is_corrupt) {
                     member.mark_message_missing();
                 }
-                record_missing(&mut self.schedule, &self.ha, &self.turn, level, unit.offset);
+                record_missing(&mut self.schedule, &self.ha, &self.turn, level, entry.offset);
                 continue;
             };
-            delivering.push(unit.offset);
+            delivering.push(entry.offset);
             actions.push(deliver(
                 &self.metadata,
                 &self.turn,
                 level,
-                unit.offset,
+                entry.offset,
                 timer.and_then(Result::ok).unwrap_or(message),
             ));
         }
@@ -298,7 +298,7 @@ mod tests {
     use std::fs::File;
     use std::os::unix::fs::FileExt;
 
-    use crate::broker::testing::Bench;
+    use crate::broker::testing::TestBroker;
     use crate::protocol::ids::{QueueId, QueueOffset};
     use crate::protocol::topic_name::SCHEDULE;
     use crate::quorum::testing::elected_leader;
@@ -306,30 +306,31 @@ mod tests {
 
     /// Corrupts the first of two delayed messages, at a DLedger leader if `is_dledger_leader` is set. Returns the saved
     /// delay offsets, from which a restarted broker or the next leader resumes. A record's body starts at byte 88.
-    fn saved_offsets_after_corruption(in_group: bool) -> String {
-        let mut bench = Bench::new();
-        bench.create_topic("t");
+    fn saved_offsets_after_corruption(is_dledger_leader: bool) -> String {
+        let mut broker = TestBroker::new();
+        broker.create_topic("t");
         for body in ["one", "two"] {
-            assert_eq!(bench.produce("t", 0, body, "DELAY\u{1}1\u{2}").code, 0);
+            assert_eq!(broker.produce("t", 0, body, "DELAY\u{1}1\u{2}").code, 0);
         }
-        let first = bench.machine.store.view().queue_unit(SCHEDULE, QueueId(0), QueueOffset(0), ReadMode::Blocking);
+        let first = broker.machine.store.view().queue_unit(SCHEDULE, QueueId(0), QueueOffset(0), ReadMode::Blocking);
         let body = first.unwrap().unwrap().physical + 88;
-        let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+        let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
         File::options().write(true).open(file).unwrap().write_all_at(b"0", body.0.unsigned_abs()).unwrap();
-        if in_group {
-            (bench.machine.core.ha.log, _) = elected_leader(bench.now.steady.plus(1_000), 3);
+        if is_dledger_leader {
+            (broker.machine.core.ha.log, _) = elected_leader(broker.now.steady.plus(1_000), 3);
         }
-        bench.pass(1_000);
-        let view = bench.machine.store.view();
+        broker.advance_millis(1_000);
+        let view = broker.machine.store.view();
         assert_eq!(view.queue_range("t", QueueId(0)).max, QueueOffset(1), "only the intact message is delivered");
-        bench.machine.core.schedule.delays.on_flushed(view.log_range().1);
-        String::from_utf8(bench.machine.core.schedule.delays.to_json()).unwrap()
+        broker.machine.core.schedule.delays.on_flushed(view.log_range().1);
+        String::from_utf8(broker.machine.core.schedule.delays.to_json()).unwrap()
     }
 
     #[test]
     fn corrupt_delayed_message_is_left_to_the_next_leader() {
-        let table =
-            |in_group: bool| saved_offsets_after_corruption(in_group).split_once("offsetTable").unwrap().1.to_owned();
+        let table = |is_dledger_leader: bool| {
+            saved_offsets_after_corruption(is_dledger_leader).split_once("offsetTable").unwrap().1.to_owned()
+        };
         // Outside a DLedger group no other broker has the corrupt message, so the offset moves past it.
         assert_eq!([true, false].map(table), ["\":{}}", "\":{\"1\":2}}"]);
     }

@@ -43,7 +43,7 @@ use crate::store::{AppendError, Appended, Entry, PreparedMessages};
 
 /// The state of a fast-path send, passed from the connection task to the broker actor and back in a single allocation.
 #[derive(Debug)]
-pub struct PlainSend {
+pub struct FastPathSend {
     topic: ShortText,
     sys_flag: i32,
     born_timestamp: Millis,
@@ -63,14 +63,14 @@ pub struct PlainSend {
 pub struct AcceptedSend {
     to: RequestId,
     topic: Arc<str>,
-    goal: Durability,
-    send: Box<PlainSend>,
+    durability: Durability,
+    send: Box<FastPathSend>,
 }
 
-impl PlainSend {
+impl FastPathSend {
     /// Prepares a request from the client at `remote` for the fast path. Returns `None` if it does not qualify.
     #[must_use]
-    pub fn prepare(command: &Command, remote: SocketAddr) -> Option<Box<PlainSend>> {
+    pub fn prepare(command: &Command, remote: SocketAddr) -> Option<Box<FastPathSend>> {
         let field = match command.code {
             request::SEND_MESSAGE => "properties",
             request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => "i",
@@ -99,7 +99,7 @@ impl PlainSend {
                 (messages, handler::message_kind(&directives, 0), directives.unique_key)
             }
         };
-        Some(Box::new(PlainSend {
+        Some(Box::new(FastPathSend {
             topic: header.topic.into(),
             sys_flag: header.sys_flag,
             born_timestamp: header.born_timestamp,
@@ -147,7 +147,7 @@ fn is_ordinary_topic(topic: &str) -> bool {
         && topic_name::check_topic(topic).is_ok()
 }
 
-impl LazyResponse for PlainSend {
+impl LazyResponse for FastPathSend {
     fn held_bytes(&self) -> usize {
         self.receipt.held_bytes(&self.append_position)
     }
@@ -181,31 +181,31 @@ impl AcceptedSend {
 impl Core {
     /// Accepts the fast-path send that was prepared from `command`. Returns `None` if `command` must take the general
     /// path instead.
-    pub(in crate::broker) fn send_plain(
+    pub(in crate::broker) fn accept_fast_path_send(
         &mut self,
         now: Now,
         to: RequestId,
-        mut send: Box<PlainSend>,
+        mut send: Box<FastPathSend>,
         command: &mut Command,
     ) -> Option<AcceptedSend> {
         self.set_time(now);
         check_requirements(&self.metadata, &self.ha, &self.responses, &self.turn, command.code, Requirement::Write)
             .ok()?;
-        let goal = self.ha.durability_goal(&self.turn, send.waits_for_store).ok()?;
+        let durability = self.ha.required_durability(&self.turn, send.waits_for_store).ok()?;
         let (topic, config) = send.topic(&self.metadata, &self.turn)?;
         send.sys_flag = handler::stored_sys_flag(send.sys_flag, config);
         if !send.is_batch {
             send.complete_properties(topic, &self.turn, &mut self.unique_ids);
         }
         send.receipt.recycled_fields = std::mem::take(&mut command.ext);
-        Some(AcceptedSend { to, topic: Arc::clone(topic), goal, send })
+        Some(AcceptedSend { to, topic: Arc::clone(topic), durability, send })
     }
 
     /// Handles the result of appending a fast-path send to the commit log.
-    pub(in crate::broker) fn on_plain_appended(
+    pub(in crate::broker) fn on_fast_path_appended(
         &mut self,
         elapsed: Duration,
-        AcceptedSend { to, topic, goal, mut send }: AcceptedSend,
+        AcceptedSend { to, topic, durability, mut send }: AcceptedSend,
         result: Result<Appended, AppendError>,
         actions: &mut Vec<Action>,
     ) {
@@ -214,12 +214,12 @@ impl Core {
             Err(error) => return actions.push(handler::store_failure_response(&mut self.stats, to, &error)),
         };
         self.stats.record_append(self.turn.time.steady, &topic, Some(send.kind), &appended);
-        if goal.is_immediate() {
+        if durability.is_immediate() {
             self.stats.record_put_latency(elapsed);
         }
         let end = appended.end;
         send.messages.release();
         send.append_position = AppendPosition::new(&self.turn, appended);
-        self.respond_to_send(to, send, (goal, end), actions);
+        self.respond_to_send(to, send, (durability, end), actions);
     }
 }

@@ -61,7 +61,7 @@ pub struct PendingSend {
     half: Option<PreparedHalf>,
     receipt: SendReceipt,
     /// The durability that must be reached before the response is sent.
-    goal: Durability,
+    durability: Durability,
 }
 
 impl Core {
@@ -99,11 +99,12 @@ impl Core {
         let client_properties = header.properties.unwrap_or_default();
         let directives = Directives::parse(client_properties);
         let was_stored = directives.has_broker_properties;
-        let renewed = was_stored
+        let cleaned_properties = was_stored
             .then(|| super::resend::without_stale_properties(&self.turn, header, client_properties))
             .flatten();
-        let (client_properties, directives) =
-            renewed.as_deref().map_or((client_properties, directives), |text| (text, Directives::parse(text)));
+        let (client_properties, directives) = cleaned_properties
+            .as_deref()
+            .map_or((client_properties, directives), |text| (text, Directives::parse(text)));
         let is_half = crate::broker::transactions::handler::begins_transaction(header, &directives)?;
         let mut reported_queue =
             if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
@@ -128,7 +129,7 @@ impl Core {
         {
             (reported_queue, queue, kind) = (by_priority, by_priority, MessageKind::Priority);
         }
-        let goal = self.ha.durability_goal(&self.turn, directives.waits_for_store)?;
+        let durability = self.ha.required_durability(&self.turn, directives.waits_for_store)?;
         apply_delay_level(&self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
             topic,
@@ -156,7 +157,7 @@ impl Core {
             is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
         let topic = Arc::clone(&message.topic);
         let receipt = SendReceipt { recall_handle, ..SendReceipt::new(reported_queue, Some(unique_key)) };
-        let pending = PendingSend { to, topic, batch_topics: Vec::new(), kind, half, receipt, goal };
+        let pending = PendingSend { to, topic, batch_topics: Vec::new(), kind, half, receipt, durability };
         Ok((Append { messages: smallvec![message] }, pending))
     }
 
@@ -206,13 +207,14 @@ impl Core {
             let reason = "a batch as a whole cannot be delayed or be a transaction; set the delay on its messages";
             return Err(Error::MessageIllegal { reason: reason.to_owned() });
         }
-        let goal = self.ha.durability_goal(&self.turn, shared.waits_for_store)?;
+        let durability = self.ha.required_durability(&self.turn, shared.waits_for_store)?;
         let batch_topics = match messages.iter().all(|message| message.topic == topic) {
             true => Vec::new(),
             false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),
         };
         let receipt = SendReceipt::new(queue, None);
-        let pending = PendingSend { to, topic, batch_topics, kind: MessageKind::Normal, half: None, receipt, goal };
+        let pending =
+            PendingSend { to, topic, batch_topics, kind: MessageKind::Normal, half: None, receipt, durability };
         Ok((Append { messages }, pending))
     }
 
@@ -255,12 +257,12 @@ impl Core {
         } else {
             batch::record_stats(&mut self.stats, &self.turn, &pending.topic, &pending.batch_topics, &appended);
         }
-        let (goal, end) = (pending.goal, appended.end);
+        let (durability, end) = (pending.durability, appended.end);
         let response = pending.receipt.into_response(&AppendPosition::new(&self.turn, appended));
-        if goal.is_immediate() {
+        if durability.is_immediate() {
             self.stats.record_put_latency(elapsed);
         }
-        self.respond(to, GatedResponse { response, gate: ResponseGate::Stored { durability: goal, end } }, actions);
+        self.respond(to, GatedResponse { response, gate: ResponseGate::Stored { durability, end } }, actions);
     }
 
     /// Picks a queue for a producer that leaves the choice to the broker. It uses round robin so that the core needs no

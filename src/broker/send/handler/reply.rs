@@ -105,7 +105,7 @@ impl Core {
     pub(in crate::broker) fn on_reply_stored(
         &mut self,
         elapsed: Duration,
-        (reply, push_result, goal): (&PendingReply, Result<(), Error>, Durability),
+        (reply, push_result, durability): (&PendingReply, Result<(), Error>, Durability),
         result: Result<Appended, Error>,
         actions: &mut Vec<Action>,
     ) {
@@ -118,14 +118,13 @@ impl Core {
         self.stats.record_append(self.turn.time.steady, &reply.message.topic, Some(reply.kind), &appended);
         // Report a failed push immediately. Otherwise a flush timeout would replace the error with a code that clients
         // treat as success.
-        let waits = push_result.is_ok() && !goal.is_immediate();
-        let after =
-            if waits { ResponseGate::Stored { durability: goal, end: appended.end } } else { ResponseGate::Immediate };
+        let waits = push_result.is_ok() && !durability.is_immediate();
+        let gate = if waits { ResponseGate::Stored { durability, end: appended.end } } else { ResponseGate::Immediate };
         if !waits {
             self.stats.record_put_latency(elapsed);
         }
         let response = response_to_replier(&self.turn, push_result, reply.queue, Some(&appended));
-        self.respond(reply.to, GatedResponse { response, gate: after }, actions);
+        self.respond(reply.to, GatedResponse { response, gate }, actions);
     }
 }
 
@@ -158,11 +157,10 @@ fn store_reply(
         let response = response_to_replier(turn, push_result, reply.queue, None);
         return actions.push(Action::Reply { to: reply.to, response });
     }
-    match leadership.durability_goal(turn, reply.waits_for_store) {
-        Ok(goal) => {
+    match leadership.required_durability(turn, reply.waits_for_store) {
+        Ok(durability) => {
             let messages = Append { messages: smallvec![reply.message.clone()] };
-            actions
-                .push(Action::Append { messages, then: AfterAppend::Reply { reply, push_result, durability: goal } });
+            actions.push(Action::Append { messages, then: AfterAppend::Reply { reply, push_result, durability } });
         }
         Err(error) => on_reply_store_failed(stats, turn, &reply, push_result, &error, actions),
     }

@@ -2,8 +2,8 @@
 
 use bytes::BytesMut;
 
-use crate::broker::testing::messages::{bench, bodies, messages, property, update_topic, wait};
-use crate::broker::testing::{Bench, command, send_fields};
+use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, messages, property, update_topic};
+use crate::broker::testing::{TestBroker, command, send_fields};
 use crate::protocol::batch::{self, BatchMessage};
 use crate::protocol::codes::{request, response};
 use crate::protocol::ids::QueueId;
@@ -11,46 +11,46 @@ use crate::protocol::properties::key;
 
 /// Sends a batch of (body, properties) to topic `t`, with the properties `shared` in the header. Header field `m` marks
 /// the batch. Returns the response code.
-fn send_batch(bench: &mut Bench, shared: &str, elements: &[(&str, &str)]) -> i32 {
+fn send_batch(broker: &mut TestBroker, shared: &str, elements: &[(&str, &str)]) -> i32 {
     let mut bytes = BytesMut::new();
     for (body, properties) in elements {
         let message = BatchMessage { flag: 0, body: body.as_bytes(), properties: properties.as_bytes() };
         batch::encode(&message, &mut bytes).unwrap();
     }
     let fields = [&send_fields("t", "0", shared)[..], &[("m", "true")]].concat();
-    let id = bench.send(command(request::SEND_BATCH_MESSAGE, &fields, bytes));
-    bench.answer(id).unwrap().code
+    let id = broker.send(command(request::SEND_BATCH_MESSAGE, &fields, bytes));
+    broker.take_response(id).unwrap().code
 }
 
 #[test]
 fn each_message_of_a_batch_waits_for_its_own_delay() {
-    let mut bench = bench("");
+    let mut broker = broker_with_topic("");
     let elements = [("a", "DELAY\u{1}2"), ("b", ""), ("c", "TIMER_DELAY_SEC\u{1}2"), ("d", "")];
-    assert_eq!(send_batch(&mut bench, "", &elements), 0);
+    assert_eq!(send_batch(&mut broker, "", &elements), 0);
     let delivered = [1, 1, 3].map(|seconds| {
-        wait(&mut bench, seconds);
-        bodies(&bench, "t")
+        advance_seconds(&mut broker, seconds);
+        bodies(&broker, "t")
     });
     assert_eq!(delivered, ["bd", "bdc", "bdca"]);
-    let snapshot = bench.snapshot();
+    let snapshot = broker.snapshot();
     let counted = snapshot.incoming.iter().filter(|counts| &*counts.topic == "t").map(|counts| counts.messages);
     assert_eq!(counted.sum::<u64>(), 4);
 }
 
 #[test]
 fn a_batch_with_an_illegal_message_is_rejected_entirely() {
-    let mut bench = bench("");
+    let mut broker = broker_with_topic("");
     for (shared, second) in [("", "TRAN_MSG\u{1}true"), ("", "TIMER_DELAY_SEC\u{1}soon"), ("DELAY\u{1}1", "")] {
-        assert_eq!(send_batch(&mut bench, shared, &[("a", ""), ("b", second)]), response::MESSAGE_ILLEGAL);
+        assert_eq!(send_batch(&mut broker, shared, &[("a", ""), ("b", second)]), response::MESSAGE_ILLEGAL);
     }
-    assert_eq!(bench.machine.store.written().0, 0);
+    assert_eq!(broker.machine.store.written().0, 0);
 }
 
 #[test]
 fn batch_messages_reach_lite_topics_and_lose_stale_pop_handles() {
-    let mut bench = Bench::new();
-    update_topic(&mut bench, "t", &[("attributes", "+message.type=LITE")]);
-    assert_eq!(send_batch(&mut bench, "", &[("a", "POP_CK\u{1}old"), ("b", "__LITE_TOPIC\u{1}l")]), 0);
-    assert_eq!(property(&messages(&bench, "t")[0], key::POP_CK), None);
-    assert_eq!(bench.machine.store.view().queue_range("%LMQ%$t$l", QueueId(0)).max.0, 1);
+    let mut broker = TestBroker::new();
+    update_topic(&mut broker, "t", &[("attributes", "+message.type=LITE")]);
+    assert_eq!(send_batch(&mut broker, "", &[("a", "POP_CK\u{1}old"), ("b", "__LITE_TOPIC\u{1}l")]), 0);
+    assert_eq!(property(&messages(&broker, "t")[0], key::POP_CK), None);
+    assert_eq!(broker.machine.store.view().queue_range("%LMQ%$t$l", QueueId(0)).max.0, 1);
 }

@@ -8,8 +8,8 @@ use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use crate::broker::send::handler::fast_path::PlainSend;
-use crate::broker::testing::{Bench, client, command, send_fields};
+use crate::broker::send::handler::fast_path::FastPathSend;
+use crate::broker::testing::{TestBroker, client, command, send_fields};
 use crate::protocol::batch::{self, BatchMessage};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -64,8 +64,8 @@ fn send() -> impl Strategy<Value = Command> {
 }
 
 /// Returns the commit log, the consume queue entries, and the results of index lookups for each record's keys.
-fn store_contents(bench: &Bench) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
-    let view = bench.machine.store.view();
+fn store_contents(broker: &TestBroker) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
+    let view = broker.machine.store.view();
     let log = view.log_bytes(PhysicalOffset(0), 1 << 20, ReadMode::Blocking).unwrap().unwrap_or_default();
     let (mut units, mut found) = (Vec::new(), Vec::new());
     for (topic, queues) in view.topics_with_queues() {
@@ -87,13 +87,13 @@ fn store_contents(bench: &Bench) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) 
 #[test]
 fn a_message_is_deleted_with_its_topic_in_the_same_turn() {
     for is_prepared in [true, false] {
-        let mut bench = Bench::new();
-        bench.create_topic("T");
+        let mut broker = TestBroker::new();
+        broker.create_topic("T");
         let send = command(request::SEND_MESSAGE_V2, &send_fields("T", "0", ""), "old");
-        bench.send_together(&[send, command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")], "")], is_prepared);
-        assert_eq!(bench.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [0, 0]);
-        bench.create_topic("T");
-        assert_eq!(bench.machine.store.view().queue_range("T", QueueId(0)).max.0, 0);
+        broker.send_together(&[send, command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")], "")], is_prepared);
+        assert_eq!(broker.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [0, 0]);
+        broker.create_topic("T");
+        assert_eq!(broker.machine.store.view().queue_range("T", QueueId(0)).max.0, 0);
     }
 }
 
@@ -102,9 +102,9 @@ proptest! {
 
     #[test]
     fn fast_and_general_paths_store_and_respond_identically(sends in prop::collection::vec(send(), 40), flush in select(&["SYNC", "ASYNC"][..])) {
-        prop_assume!(sends.iter().any(|send| PlainSend::prepare(send, client(1).remote).is_some()));
+        prop_assume!(sends.iter().any(|send| FastPathSend::prepare(send, client(1).remote).is_some()));
         let [fast, general] = [true, false].map(|is_prepared| {
-            let mut bench = Bench::with(&format!("flushDiskType = \"{flush}_FLUSH\""));
+            let mut bench = TestBroker::with_config(&format!("flushDiskType = \"{flush}_FLUSH\""));
             bench.create_topic("T");
             sends.chunks(5).for_each(|turn| bench.send_together(turn, is_prepared));
             bench

@@ -10,8 +10,8 @@ mod resend;
 
 use std::time::Duration;
 
-use crate::broker::metrics::stats::series::Series;
-use crate::broker::testing::{Bench, START, command, send_fields, shown, topic_fields};
+use crate::broker::metrics::stats::series::WindowedCounter;
+use crate::broker::testing::{START, TestBroker, command, response_parts, send_fields, topic_fields};
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
@@ -22,34 +22,34 @@ use crate::store::ReadMode;
 
 /// Sends a message with the header fields in `changes` overridden. They have SEND_MESSAGE_V2's one-letter names: `c`
 /// default topic, `e` queue id, `f` sysFlag, `h` flag, `i` properties, `m` batch.
-fn send(bench: &mut Bench, topic: &str, changes: &[(&str, &str)], body: &str) -> Command {
+fn send(broker: &mut TestBroker, topic: &str, changes: &[(&str, &str)], body: &str) -> Command {
     let mut fields = send_fields(topic, "0", "");
     fields.retain(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
     fields.extend(changes);
-    bench.ask(SEND_MESSAGE_V2, &fields, body)
+    broker.call(SEND_MESSAGE_V2, &fields, body)
 }
 
-fn max_offset(bench: &Bench, topic: &str, queue: i32) -> i64 {
-    bench.machine.core.turn.view.queue_range(topic, QueueId(queue)).max.0
+fn max_offset(broker: &TestBroker, topic: &str, queue: i32) -> i64 {
+    broker.machine.core.turn.view.queue_range(topic, QueueId(queue)).max.0
 }
 
 /// Returns the property `name` of the last message in a queue.
-fn property(bench: &Bench, topic: &str, queue: i32, name: &str) -> Option<String> {
-    let last = QueueOffset(max_offset(bench, topic, queue) - 1);
+fn property(broker: &TestBroker, topic: &str, queue: i32, name: &str) -> Option<String> {
+    let last = QueueOffset(max_offset(broker, topic, queue) - 1);
     let unit =
-        bench.machine.core.turn.view.queue_unit(topic, QueueId(queue), last, ReadMode::Blocking).unwrap().unwrap();
-    let record = bench.machine.core.turn.view.record_at(unit.physical, ReadMode::Blocking).unwrap().unwrap();
+        broker.machine.core.turn.view.queue_unit(topic, QueueId(queue), last, ReadMode::Blocking).unwrap().unwrap();
+    let record = broker.machine.core.turn.view.record_at(unit.physical, ReadMode::Blocking).unwrap().unwrap();
     let message = RecordView::parse(&record, BodyCrc::Check).unwrap();
     message.property(name).map(str::to_owned)
 }
 
 #[test]
 fn sends_are_validated_as_in_java() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
     let large = "x".repeat(2049);
     let mut check = |topic: &str, changes: &[(&str, &str)], body: &str, code: i32, remark: &str| {
-        let response = send(&mut bench, topic, changes, body);
+        let response = send(&mut broker, topic, changes, body);
         assert_eq!(
             (response.code, response.remark.as_deref().unwrap_or_default()),
             (code, remark),
@@ -98,7 +98,7 @@ fn sends_are_validated_as_in_java() {
     let malformed =
         r#"SendMessageRequestHeader, SendMessageRequestHeaderV2: the field flag is "x", expected a 32-bit number"#;
     check("t", &[("h", "x")], "x", 1, malformed);
-    assert_eq!(max_offset(&bench, "t", 0), 1);
+    assert_eq!(max_offset(&broker, "t", 0), 1);
 }
 
 /// Regression test: a first commit log record flagged as rolled back was mistaken for corruption and stopped the
@@ -106,103 +106,103 @@ fn sends_are_validated_as_in_java() {
 #[test]
 fn transaction_flags_on_a_normal_message_are_ignored() {
     for flags in ["4", "8", "12"] {
-        let mut bench = Bench::new();
-        bench.create_topic("t");
-        assert_eq!(send(&mut bench, "t", &[("f", flags)], "one").code, 0);
-        assert_eq!(max_offset(&bench, "t", 0), 1, "sysFlag {flags}");
+        let mut broker = TestBroker::new();
+        broker.create_topic("t");
+        assert_eq!(send(&mut broker, "t", &[("f", flags)], "one").code, 0);
+        assert_eq!(max_offset(&broker, "t", 0), 1, "sysFlag {flags}");
     }
 }
 
 #[test]
 fn write_permissions_are_enforced() {
-    let mut bench = Bench::with("brokerPermission = 4");
+    let mut broker = TestBroker::with_config("brokerPermission = 4");
     let fields = crate::broker::testing::topic_fields("ordered");
     let ordered: Vec<_> = fields.into_iter().filter(|(name, _)| *name != "order").chain([("order", "true")]).collect();
-    assert_eq!(bench.ask(UPDATE_AND_CREATE_TOPIC, &ordered, "").code, 0);
-    assert_eq!(send(&mut bench, "ordered", &[], "x").code, 16);
-    assert_eq!(send(&mut bench, "drained", &[], "x").code, 0);
-    let mut bench = Bench::new();
+    assert_eq!(broker.call(UPDATE_AND_CREATE_TOPIC, &ordered, "").code, 0);
+    assert_eq!(send(&mut broker, "ordered", &[], "x").code, 16);
+    assert_eq!(send(&mut broker, "drained", &[], "x").code, 0);
+    let mut broker = TestBroker::new();
     let fields: Vec<_> = crate::broker::testing::topic_fields("r")
         .into_iter()
         .filter(|(name, _)| *name != "perm")
         .chain([("perm", "4")])
         .collect();
-    assert_eq!(bench.ask(UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
-    assert_eq!(send(&mut bench, "r", &[], "x").code, 16);
+    assert_eq!(broker.call(UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
+    assert_eq!(send(&mut broker, "r", &[], "x").code, 16);
 }
 
 #[test]
 fn an_unknown_topic_is_auto_created_from_tbw102() {
-    let mut bench = Bench::new();
-    let response = send(&mut bench, "new", &[], "x");
+    let mut broker = TestBroker::new();
+    let response = send(&mut broker, "new", &[], "x");
     assert_eq!((response.code, response.ext.get("queueOffset")), (0, Some("0")));
-    let (_, topic) = bench.machine.core.metadata.topics.get("new").unwrap();
+    let (_, topic) = broker.machine.core.metadata.topics.get("new").unwrap();
     assert_eq!((topic.write_queue_nums, topic.read_queue_nums, topic.perm), (4, 4, 6));
-    let mut bench = Bench::with("autoCreateTopicEnable = false");
-    assert_eq!(send(&mut bench, "new", &[], "x").code, 17);
+    let mut broker = TestBroker::with_config("autoCreateTopicEnable = false");
+    assert_eq!(send(&mut broker, "new", &[], "x").code, 17);
 }
 
 #[test]
 fn the_broker_adds_system_properties_and_response_fields() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    let response = send(&mut bench, "t", &[("i", "KEYS\u{1}k\u{2}POP_CK\u{1}x\u{2}")], "x");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    let response = send(&mut broker, "t", &[("i", "KEYS\u{1}k\u{2}POP_CK\u{1}x\u{2}")], "x");
     assert_eq!(response.ext.get("msgId"), Some("7F00000100002A9F0000000000000000"));
     assert_eq!((response.ext.get("MSG_REGION"), response.ext.get("TRACE_ON")), (Some("DefaultRegion"), Some("true")));
     let names = ["KEYS", "MSG_REGION", "TRACE_ON", "CLUSTER", "POP_CK"];
-    let values = names.map(|name| property(&bench, "t", 0, name).unwrap_or_default());
+    let values = names.map(|name| property(&broker, "t", 0, name).unwrap_or_default());
     assert_eq!(values, ["k", "DefaultRegion", "true", "c", ""]);
-    assert_eq!(property(&bench, "t", 0, "UNIQ_KEY").as_deref(), response.ext.get("transactionId"));
+    assert_eq!(property(&broker, "t", 0, "UNIQ_KEY").as_deref(), response.ext.get("transactionId"));
 }
 
 #[test]
 fn sync_flush_responds_after_the_fsync() {
-    let mut bench = Bench::with("flushDiskType = \"SYNC_FLUSH\"");
-    bench.create_topic("t");
-    assert_eq!(send(&mut bench, "t", &[], "x").code, 0);
-    bench.jobs_run = false;
-    let waiting_send = bench.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", ""), "x"));
-    let no_wait_send = bench.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", "WAIT\u{1}false\u{2}"), "x"));
-    assert_eq!((bench.answer(waiting_send), bench.answer(no_wait_send).unwrap().code), (None, 0));
-    bench.pass(5_000);
-    assert_eq!(bench.answer(waiting_send).unwrap().code, 10);
+    let mut broker = TestBroker::with_config("flushDiskType = \"SYNC_FLUSH\"");
+    broker.create_topic("t");
+    assert_eq!(send(&mut broker, "t", &[], "x").code, 0);
+    broker.store_jobs_enabled = false;
+    let waiting_send = broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", ""), "x"));
+    let no_wait_send = broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", "WAIT\u{1}false\u{2}"), "x"));
+    assert_eq!((broker.take_response(waiting_send), broker.take_response(no_wait_send).unwrap().code), (None, 0));
+    broker.advance_millis(5_000);
+    assert_eq!(broker.take_response(waiting_send).unwrap().code, 10);
 }
 
 #[test]
 fn delayed_messages_are_delivered_when_due() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    assert_eq!(send(&mut bench, "t", &[("i", "DELAY\u{1}2\u{2}")], "x").code, 0);
-    assert_eq!((max_offset(&bench, "t", 0), max_offset(&bench, "SCHEDULE_TOPIC_XXXX", 1)), (0, 1));
-    bench.pass(4_999);
-    assert_eq!(max_offset(&bench, "t", 0), 0);
-    bench.pass(1);
-    assert_eq!(max_offset(&bench, "t", 0), 1);
-    assert_eq!(property(&bench, "t", 0, "REAL_TOPIC").as_deref(), Some("t"));
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    assert_eq!(send(&mut broker, "t", &[("i", "DELAY\u{1}2\u{2}")], "x").code, 0);
+    assert_eq!((max_offset(&broker, "t", 0), max_offset(&broker, "SCHEDULE_TOPIC_XXXX", 1)), (0, 1));
+    broker.advance_millis(4_999);
+    assert_eq!(max_offset(&broker, "t", 0), 0);
+    broker.advance_millis(1);
+    assert_eq!(max_offset(&broker, "t", 0), 1);
+    assert_eq!(property(&broker, "t", 0, "REAL_TOPIC").as_deref(), Some("t"));
 }
 
 /// Returns the total of one of the Java-compatible broker stats.
-fn stat_total(bench: &mut Bench, name: &str, key: &str) -> u64 {
-    bench.machine.core.stats.find(name, key).map_or(0, Series::total)
+fn stat_total(broker: &mut TestBroker, name: &str, key: &str) -> u64 {
+    broker.machine.core.stats.find(name, key).map_or(0, WindowedCounter::total)
 }
 
 #[test]
 fn a_delivered_message_counts_for_its_real_topic() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    assert_eq!(send(&mut bench, "t", &[("i", "DELAY\u{1}2\u{2}")], "x").code, 0);
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    assert_eq!(send(&mut broker, "t", &[("i", "DELAY\u{1}2\u{2}")], "x").code, 0);
     let names = ["TOPIC_PUT_NUMS", "TOPIC_PUT_SIZE"];
-    let of_topic = |bench: &mut Bench, topic: &str| names.map(|name| stat_total(bench, name, topic));
-    let record = of_topic(&mut bench, "SCHEDULE_TOPIC_XXXX")[1];
-    assert_eq!(record, bench.machine.core.turn.view.usage().log_bytes.unsigned_abs(), "the whole record counts");
-    assert_eq!((of_topic(&mut bench, "t"), stat_total(&mut bench, "BROKER_PUT_NUMS", "c")), ([0, 0], 1));
-    bench.pass(5_000);
-    let copy = bench.machine.core.turn.view.usage().log_bytes.unsigned_abs() - record;
-    assert_eq!((of_topic(&mut bench, "t"), stat_total(&mut bench, "BROKER_PUT_NUMS", "c")), ([1, copy], 2));
-    let taken = ["GROUP_GET_NUMS", "GROUP_GET_SIZE"]
-        .map(|name| stat_total(&mut bench, name, "SCHEDULE_TOPIC_XXXX@SCHEDULE_CONSUMER"));
-    assert_eq!(taken, [1, copy]);
-    let snapshot = bench.snapshot();
+    let put_totals = |broker: &mut TestBroker, topic: &str| names.map(|name| stat_total(broker, name, topic));
+    let record = put_totals(&mut broker, "SCHEDULE_TOPIC_XXXX")[1];
+    assert_eq!(record, broker.machine.core.turn.view.usage().log_bytes.unsigned_abs(), "the whole record counts");
+    assert_eq!((put_totals(&mut broker, "t"), stat_total(&mut broker, "BROKER_PUT_NUMS", "c")), ([0, 0], 1));
+    broker.advance_millis(5_000);
+    let copy = broker.machine.core.turn.view.usage().log_bytes.unsigned_abs() - record;
+    assert_eq!((put_totals(&mut broker, "t"), stat_total(&mut broker, "BROKER_PUT_NUMS", "c")), ([1, copy], 2));
+    let schedule_consumer_totals = ["GROUP_GET_NUMS", "GROUP_GET_SIZE"]
+        .map(|name| stat_total(&mut broker, name, "SCHEDULE_TOPIC_XXXX@SCHEDULE_CONSUMER"));
+    assert_eq!(schedule_consumer_totals, [1, copy]);
+    let snapshot = broker.snapshot();
     let incoming: Vec<_> = snapshot
         .incoming
         .iter()
@@ -214,61 +214,61 @@ fn a_delivered_message_counts_for_its_real_topic() {
 
 #[test]
 fn put_latency_includes_the_batch_write() {
-    let shown = |lines: &str| {
-        let mut bench = Bench::with(lines);
-        bench.create_topic("t");
-        bench.append_takes = Duration::from_millis(60);
-        bench.jobs_run = false;
+    let measure_put_latency = |lines: &str| {
+        let mut broker = TestBroker::with_config(lines);
+        broker.create_topic("t");
+        broker.append_duration = Duration::from_millis(60);
+        broker.store_jobs_enabled = false;
         let fields = send_fields("t", "0", "DELAY\u{1}1\u{2}");
-        bench.send(command(SEND_MESSAGE_V2, &fields, "x"));
-        bench.jobs_run = true;
-        bench.pass(7);
-        bench.pass(1_000);
-        let response = bench.ask(GET_BROKER_RUNTIME_INFO, &[], "");
+        broker.send(command(SEND_MESSAGE_V2, &fields, "x"));
+        broker.store_jobs_enabled = true;
+        broker.advance_millis(7);
+        broker.advance_millis(1_000);
+        let response = broker.call(GET_BROKER_RUNTIME_INFO, &[], "");
         let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
         (table["putMessageDistributeTime"][..52].to_owned(), table["putMessageEntireTimeMax"].clone())
     };
     // Two appends are measured: the message and its delayed delivery. With SYNC_FLUSH, the producer waits for an fsync
     // that completes 7 ms later.
-    let asynchronous = shown("");
+    let asynchronous = measure_put_latency("");
     assert_eq!(asynchronous, ("[<=0ms]:0 [0~10ms]:0 [10~50ms]:0 [50~100ms]:2 [100~2".to_owned(), "60".to_owned()));
-    let synchronous = shown("flushDiskType = \"SYNC_FLUSH\"");
+    let synchronous = measure_put_latency("flushDiskType = \"SYNC_FLUSH\"");
     assert_eq!(synchronous, ("[<=0ms]:0 [0~10ms]:1 [10~50ms]:0 [50~100ms]:1 [100~2".to_owned(), "60".to_owned()));
 }
 
 /// Sends CONSUMER_SEND_MSG_BACK for the message at commit log offset `offset`. `level` is the delay level (0 lets the
 /// broker choose, -1 requests a dead letter), and `max` is `maxReconsumeTimes`.
-fn send_back(bench: &mut Bench, offset: &str, level: &str, max: &str) -> Command {
+fn send_back(broker: &mut TestBroker, offset: &str, level: &str, max: &str) -> Command {
     let fields =
         [("offset", offset), ("group", "g"), ("delayLevel", level), ("originTopic", "t"), ("maxReconsumeTimes", max)];
-    bench.ask(CONSUMER_SEND_MSG_BACK, &fields, "")
+    broker.call(CONSUMER_SEND_MSG_BACK, &fields, "")
 }
 
 #[test]
 fn a_sent_back_message_is_retried_or_dead_lettered() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
-    bench.create_group("g");
-    send(&mut bench, "t", &[], "x");
-    assert_eq!(send_back(&mut bench, "0", "0", "16").code, 0);
-    assert_eq!(max_offset(&bench, "SCHEDULE_TOPIC_XXXX", 2), 1, "level 3 for the first retry");
-    bench.pass(10_000);
-    assert_eq!(max_offset(&bench, "%RETRY%g", 0), 1);
-    let names = ["RETRY_TOPIC", "REAL_TOPIC"].map(|name| property(&bench, "%RETRY%g", 0, name).unwrap_or_default());
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.create_group("g");
+    send(&mut broker, "t", &[], "x");
+    assert_eq!(send_back(&mut broker, "0", "0", "16").code, 0);
+    assert_eq!(max_offset(&broker, "SCHEDULE_TOPIC_XXXX", 2), 1, "level 3 for the first retry");
+    broker.advance_millis(10_000);
+    assert_eq!(max_offset(&broker, "%RETRY%g", 0), 1);
+    let names = ["RETRY_TOPIC", "REAL_TOPIC"].map(|name| property(&broker, "%RETRY%g", 0, name).unwrap_or_default());
     assert_eq!(names, ["t", "%RETRY%g"]);
-    assert_eq!(send_back(&mut bench, "0", "-1", "16").code, 0);
-    assert_eq!(send_back(&mut bench, "0", "0", "0").code, 0);
-    assert_eq!(max_offset(&bench, "%DLQ%g", 0), 2);
-    assert_eq!(shown(&send_back(&mut bench, "7", "0", "16")).0, 1);
-    let stats = bench.ask(VIEW_BROKER_STATS_DATA, &[("statsName", "SNDBCK_PUT_NUMS"), ("statsKey", "t@g")], "");
+    assert_eq!(send_back(&mut broker, "0", "-1", "16").code, 0);
+    assert_eq!(send_back(&mut broker, "0", "0", "0").code, 0);
+    assert_eq!(max_offset(&broker, "%DLQ%g", 0), 2);
+    assert_eq!(response_parts(&send_back(&mut broker, "7", "0", "16")).0, 1);
+    let stats = broker.call(VIEW_BROKER_STATS_DATA, &[("statsName", "SNDBCK_PUT_NUMS"), ("statsKey", "t@g")], "");
     assert_eq!(stats.code, 0);
-    let snapshot = bench.snapshot();
-    let of_group: Vec<_> = snapshot
+    let snapshot = broker.snapshot();
+    let group_counts: Vec<_> = snapshot
         .outgoing
         .iter()
         .map(|counts| (&*counts.topic, counts.totals.sent_back, counts.totals.dead_lettered))
         .collect();
-    assert_eq!(of_group, [("SCHEDULE_TOPIC_XXXX", 0, 0), ("t", 3, 2)]);
+    assert_eq!(group_counts, [("SCHEDULE_TOPIC_XXXX", 0, 0), ("t", 3, 2)]);
     let stored = snapshot.incoming.iter().filter(|counts| counts.messages > 0);
     let kinds: Vec<_> = stored.map(|counts| (&*counts.topic, counts.kind.as_str())).collect();
     assert_eq!(
@@ -281,55 +281,55 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
 #[test]
 fn send_back_waits_for_neither_flush_nor_replication() {
     let lines = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"";
-    let mut bench = Bench::with(lines);
-    bench.create_topic("t");
-    bench.create_group("g");
-    send(&mut bench, "t", &[("i", "WAIT\u{1}false\u{2}")], "x");
+    let mut broker = TestBroker::with_config(lines);
+    broker.create_topic("t");
+    broker.create_group("g");
+    send(&mut broker, "t", &[("i", "WAIT\u{1}false\u{2}")], "x");
     // Let the message be flushed so that it can be read.
-    bench.pass(1);
-    bench.jobs_run = false;
-    assert_eq!(send_back(&mut bench, "0", "0", "16").code, 0);
-    assert_eq!(send_back(&mut bench, "0", "-1", "16").code, 0);
+    broker.advance_millis(1);
+    broker.store_jobs_enabled = false;
+    assert_eq!(send_back(&mut broker, "0", "0", "16").code, 0);
+    assert_eq!(send_back(&mut broker, "0", "-1", "16").code, 0);
 }
 
 /// Returns the message count of each read queue of a topic, and the total in its other queues.
-fn message_counts(bench: &Bench, topic: &str) -> (Vec<i64>, i64) {
-    let readable = bench.machine.core.metadata.topics.get(topic).unwrap().1.read_queue_nums;
-    let hidden = (readable..16).map(|queue| max_offset(bench, topic, queue)).sum();
-    ((0..readable).map(|queue| max_offset(bench, topic, queue)).collect(), hidden)
+fn message_counts(broker: &TestBroker, topic: &str) -> (Vec<i64>, i64) {
+    let readable = broker.machine.core.metadata.topics.get(topic).unwrap().1.read_queue_nums;
+    let hidden = (readable..16).map(|queue| max_offset(broker, topic, queue)).sum();
+    ((0..readable).map(|queue| max_offset(broker, topic, queue)).collect(), hidden)
 }
 
 #[test]
 fn delayed_and_retried_messages_go_to_readable_queues() {
-    let mut bench = Bench::new();
-    let topic = |bench: &mut Bench, queues: &str| {
+    let mut broker = TestBroker::new();
+    let topic = |broker: &mut TestBroker, queues: &str| {
         let mut fields = topic_fields("t");
         fields.retain(|(name, _)| !name.ends_with("QueueNums"));
         fields.extend([("readQueueNums", queues), ("writeQueueNums", queues)]);
-        assert_eq!(bench.ask(UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
+        assert_eq!(broker.call(UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
     };
-    topic(&mut bench, "8");
-    send(&mut bench, "t", &[], "x");
+    topic(&mut broker, "8");
+    send(&mut broker, "t", &[], "x");
     for queue in ["1", "6", "7"] {
-        send(&mut bench, "t", &[("e", queue), ("i", "DELAY\u{1}2\u{2}")], "x");
+        send(&mut broker, "t", &[("e", queue), ("i", "DELAY\u{1}2\u{2}")], "x");
     }
-    topic(&mut bench, "4");
+    topic(&mut broker, "4");
     // The retry topic already exists with one queue when the group is configured for four.
-    bench.machine.core.metadata.topics.get_or_create(START, "%RETRY%g", 1, false, 0);
+    broker.machine.core.metadata.topics.get_or_create(START, "%RETRY%g", 1, false, 0);
     let group = r#"{"groupName":"g","retryQueueNums":4}"#;
-    assert_eq!(bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group).code, 0);
+    assert_eq!(broker.call(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group).code, 0);
     for _ in 0..8 {
-        assert_eq!(send_back(&mut bench, "0", "1", "16").code, 0);
+        assert_eq!(send_back(&mut broker, "0", "1", "16").code, 0);
     }
-    bench.pass(5_000);
-    assert_eq!(message_counts(&bench, "t"), (vec![1, 1, 1, 1], 0));
-    assert_eq!(message_counts(&bench, "%RETRY%g"), (vec![8], 0));
+    broker.advance_millis(5_000);
+    assert_eq!(message_counts(&broker, "t"), (vec![1, 1, 1, 1], 0));
+    assert_eq!(message_counts(&broker, "%RETRY%g"), (vec![8], 0));
 }
 
 #[test]
 fn batches_are_split_into_messages() {
-    let mut bench = Bench::new();
-    bench.create_topic("t");
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
     let mut body = Vec::new();
     for text in ["one", "two"] {
         let size = i32::try_from(4 * 4 + 4 + text.len() + 2).unwrap();
@@ -342,14 +342,14 @@ fn batches_are_split_into_messages() {
     let mut fields = send_fields("t", "1", "");
     fields.retain(|(name, _)| *name != "m");
     fields.push(("m", "true"));
-    let id = bench.send(command(SEND_BATCH_MESSAGE, &fields, body));
-    let response = bench.answer(id).unwrap();
+    let id = broker.send(command(SEND_BATCH_MESSAGE, &fields, body));
+    let response = broker.take_response(id).unwrap();
     assert_eq!((response.code, response.ext.get("queueOffset")), (0, Some("0")));
     assert_eq!(response.ext.get("msgId").map(|ids| ids.split(',').count()), Some(2));
-    assert_eq!(max_offset(&bench, "t", 1), 2);
-    let id = bench.send(command(SEND_BATCH_MESSAGE, &fields, "nonsense"));
-    assert_eq!(bench.answer(id).unwrap().code, 13);
-    let snapshot = bench.snapshot();
+    assert_eq!(max_offset(&broker, "t", 1), 2);
+    let id = broker.send(command(SEND_BATCH_MESSAGE, &fields, "nonsense"));
+    assert_eq!(broker.take_response(id).unwrap().code, 13);
+    let snapshot = broker.snapshot();
     let counts: Vec<_> = snapshot
         .incoming
         .iter()

@@ -7,7 +7,7 @@
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::send::handler::reply::PendingReply;
-use crate::broker::testing::{Bench, START, command, send_fields, shown};
+use crate::broker::testing::{START, TestBroker, command, response_parts, send_fields};
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::PushReplyRequest;
@@ -24,25 +24,25 @@ fn reply() -> Command {
 }
 
 /// Removes and returns the most recent push of a reply to a client.
-fn take_pushed_reply(bench: &mut Bench) -> (ConnectionId, Command, Box<PendingReply>) {
-    match bench.outside.pop() {
+fn take_pushed_reply(broker: &mut TestBroker) -> (ConnectionId, Command, Box<PendingReply>) {
+    match broker.recorded_actions.pop() {
         Some(Action::PushReply { to, command, reply }) => (to, command, reply),
         other => panic!("{other:?}"),
     }
 }
 
-fn stored_count(bench: &Bench) -> i64 {
-    bench.machine.core.turn.view.queue_range(TOPIC, QueueId(0)).max.0
+fn stored_count(broker: &TestBroker) -> i64 {
+    broker.machine.core.turn.view.queue_range(TOPIC, QueueId(0)).max.0
 }
 
 #[test]
 fn the_requester_receives_the_reply() {
-    let mut bench = Bench::new();
+    let mut broker = TestBroker::new();
     for connection in [1, 2, 3] {
-        bench.beat(connection, "g", &["t"]);
+        broker.heartbeat(connection, "g", &["t"]);
     }
-    let id = bench.send_from(1, reply());
-    let (to, command, reply) = take_pushed_reply(&mut bench);
+    let id = broker.send_from(1, reply());
+    let (to, command, reply) = take_pushed_reply(&mut broker);
     assert_eq!((to, command.code, command.body.to_bytes().as_ref()), (ConnectionId(2), 326, &b"yes"[..]));
     let header = PushReplyRequest::decode(&command.ext).unwrap();
     let client_properties = header.properties.unwrap();
@@ -51,87 +51,87 @@ fn the_requester_receives_the_reply() {
     assert_eq!(values, [Some("7"), Some("client-2"), Some(START.0.to_string().as_str())]);
     let expected = (TOPIC, "127.0.0.1:40001", "127.0.0.1:10911", START);
     assert_eq!((header.topic, header.born_host, header.store_host, header.store_timestamp), expected);
-    assert_eq!((bench.answer(id), stored_count(&bench)), (None, 0));
-    bench.event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
-    let response = bench.answer(id).unwrap();
+    assert_eq!((broker.take_response(id), stored_count(&broker)), (None, 0));
+    broker.handle_event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
+    let response = broker.take_response(id).unwrap();
     assert_eq!(
         (response.code, response.ext.get("queueId"), response.ext.get("queueOffset")),
         (0, Some("0"), Some("0"))
     );
     assert_eq!(response.ext.get("msgId").map(str::len), Some(32));
-    assert_eq!(stored_count(&bench), 1);
+    assert_eq!(stored_count(&broker), 1);
 }
 
 #[test]
 fn a_reply_is_pushed_unchanged_and_stored_without_transaction_flags() {
-    let mut bench = Bench::new();
-    bench.beat(2, "g", &["t"]);
+    let mut broker = TestBroker::new();
+    broker.heartbeat(2, "g", &["t"]);
     let mut fields = send_fields(TOPIC, "0", "REPLY_TO_CLIENT\u{1}client-2\u{2}");
     fields.retain(|(name, _)| *name != "f");
     fields.push(("f", "12"));
-    let id = bench.send_from(1, command(SEND_REPLY_MESSAGE_V2, &fields, "yes"));
-    let (_, command, reply) = take_pushed_reply(&mut bench);
+    let id = broker.send_from(1, command(SEND_REPLY_MESSAGE_V2, &fields, "yes"));
+    let (_, command, reply) = take_pushed_reply(&mut broker);
     assert_eq!(PushReplyRequest::decode(&command.ext).unwrap().sys_flag, 12);
-    bench.event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
-    assert_eq!((bench.answer(id).unwrap().code, stored_count(&bench)), (0, 1));
+    broker.handle_event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
+    assert_eq!((broker.take_response(id).unwrap().code, stored_count(&broker)), (0, 1));
 }
 
 #[test]
 fn a_failed_push_is_reported_to_the_replier() {
-    let mut bench = Bench::new();
+    let mut broker = TestBroker::new();
     let without_requester = command(SEND_REPLY_MESSAGE, &send_fields(TOPIC, "0", ""), "yes");
     for (command, remark) in [
         (without_requester, "reply message properties[REPLY_TO_CLIENT] is null"),
         (reply(), "push reply message fail, channel of <client-2> not found."),
     ] {
-        let id = bench.send(command);
-        assert_eq!(shown(&bench.answer(id).unwrap()), (1, remark.to_owned(), String::new()));
+        let id = broker.send(command);
+        assert_eq!(response_parts(&broker.take_response(id).unwrap()), (1, remark.to_owned(), String::new()));
     }
-    bench.beat(2, "g", &["t"]);
+    broker.heartbeat(2, "g", &["t"]);
     let refusal = Command { code: 1, remark: Some("process reply message fail".to_owned()), ..Command::default() };
     for (response, why) in [(Ok(refusal), "process reply message fail"), (Err("no answer".to_owned()), "no answer")] {
-        let id = bench.send(reply());
-        let (_, _, reply) = take_pushed_reply(&mut bench);
-        bench.event(Event::ReplyPushed { reply, response });
+        let id = broker.send(reply());
+        let (_, _, reply) = take_pushed_reply(&mut broker);
+        broker.handle_event(Event::ReplyPushed { reply, response });
         let remark = format!("push reply message to client-2 fail: {why}");
-        assert_eq!(shown(&bench.answer(id).unwrap()), (1, remark, String::new()));
+        assert_eq!(response_parts(&broker.take_response(id).unwrap()), (1, remark, String::new()));
     }
-    assert_eq!(stored_count(&bench), 4);
-    bench.event(Event::ConnectionClosed(ConnectionId(2)));
-    let id = bench.send(reply());
-    assert_eq!(bench.answer(id).unwrap().code, 1);
+    assert_eq!(stored_count(&broker), 4);
+    broker.handle_event(Event::ConnectionClosed(ConnectionId(2)));
+    let id = broker.send(reply());
+    assert_eq!(broker.take_response(id).unwrap().code, 1);
 }
 
 #[test]
 fn replies_are_not_stored_when_storing_is_disabled() {
-    let mut bench = Bench::with("storeReplyMessageEnable = false");
-    bench.beat(2, "g", &["t"]);
-    let id = bench.send(reply());
-    let (_, _, reply) = take_pushed_reply(&mut bench);
-    bench.event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
-    let response = bench.answer(id).unwrap();
-    assert_eq!((response.code, response.ext.get("msgId"), stored_count(&bench)), (0, Some("0"), 0));
+    let mut broker = TestBroker::with_config("storeReplyMessageEnable = false");
+    broker.heartbeat(2, "g", &["t"]);
+    let id = broker.send(reply());
+    let (_, _, reply) = take_pushed_reply(&mut broker);
+    broker.handle_event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
+    let response = broker.take_response(id).unwrap();
+    assert_eq!((response.code, response.ext.get("msgId"), stored_count(&broker)), (0, Some("0"), 0));
 }
 
 #[test]
 fn a_flush_timeout_does_not_hide_a_failed_push() {
-    let mut bench = Bench::with("flushDiskType = \"SYNC_FLUSH\"");
-    bench.beat(2, "g", &["t"]);
-    bench.jobs_run = false;
-    let taken = bench.send(reply());
-    let (_, _, first) = take_pushed_reply(&mut bench);
-    bench.event(Event::ReplyPushed { reply: first, response: Ok(Command::default()) });
-    let refused = bench.send(reply());
-    let (_, _, second) = take_pushed_reply(&mut bench);
-    bench.event(Event::ReplyPushed { reply: second, response: Err("no answer".to_owned()) });
-    assert_eq!((bench.answer(taken), bench.answer(refused).unwrap().code), (None, 1));
-    bench.pass(5_000);
-    assert_eq!(bench.answer(taken).unwrap().code, 10);
+    let mut broker = TestBroker::with_config("flushDiskType = \"SYNC_FLUSH\"");
+    broker.heartbeat(2, "g", &["t"]);
+    broker.store_jobs_enabled = false;
+    let pushed_request = broker.send(reply());
+    let (_, _, first) = take_pushed_reply(&mut broker);
+    broker.handle_event(Event::ReplyPushed { reply: first, response: Ok(Command::default()) });
+    let failed_request = broker.send(reply());
+    let (_, _, second) = take_pushed_reply(&mut broker);
+    broker.handle_event(Event::ReplyPushed { reply: second, response: Err("no answer".to_owned()) });
+    assert_eq!((broker.take_response(pushed_request), broker.take_response(failed_request).unwrap().code), (None, 1));
+    broker.advance_millis(5_000);
+    assert_eq!(broker.take_response(pushed_request).unwrap().code, 10);
 }
 
 #[test]
 fn a_slave_rejects_replies() {
-    let mut bench = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1");
-    let id = bench.send(reply());
-    assert_eq!(bench.answer(id).unwrap().code, 14);
+    let mut broker = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1");
+    let id = broker.send(reply());
+    assert_eq!(broker.take_response(id).unwrap().code, 14);
 }

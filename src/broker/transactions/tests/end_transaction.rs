@@ -6,15 +6,15 @@
 use super::{CHECK_INTERVAL, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
-use crate::broker::testing::messages::{bench, bodies, expire_first_file};
-use crate::broker::testing::{Bench, client};
+use crate::broker::testing::messages::{bodies, broker_with_topic, expire_first_file};
+use crate::broker::testing::{TestBroker, client};
 use crate::protocol::codes::response::ILLEGAL_OPERATION;
 
 /// Brings a new transaction into a state, and returns the half message that the producer names.
-type StateSetup = fn(&mut Bench, HalfReceipt) -> HalfReceipt;
+type StateSetup = fn(&mut TestBroker, HalfReceipt) -> HalfReceipt;
 
-fn give_up(bench: &mut Bench, half: HalfReceipt) -> HalfReceipt {
-    assert_eq!([(); 2].map(|()| collect_checks(bench, CHECK_INTERVAL).len()), [1, 0]);
+fn give_up(broker: &mut TestBroker, half: HalfReceipt) -> HalfReceipt {
+    assert_eq!([(); 2].map(|()| collect_checks(broker, CHECK_INTERVAL).len()), [1, 0]);
     half
 }
 
@@ -36,28 +36,28 @@ fn a_decision_is_final_in_every_state() {
     for ((state, set_up), (decision, opposite, expected)) in
         STATES.iter().flat_map(|state| decisions.map(|d| (state, d)))
     {
-        let mut bench = bench("transactionCheckMax = 1");
-        let first = prepare(&mut bench, "a", &[]);
-        let half = set_up(&mut bench, first.clone());
-        assert_eq!(end(&mut bench, &half, decision), 0, "{state}");
-        let counts = bench.snapshot().transactions[0].1;
+        let mut broker = broker_with_topic("transactionCheckMax = 1");
+        let first = prepare(&mut broker, "a", &[]);
+        let half = set_up(&mut broker, first.clone());
+        assert_eq!(end(&mut broker, &half, decision), 0, "{state}");
+        let counts = broker.snapshot().transactions[0].1;
         assert_eq!((counts.open, counts.commits.iter().sum::<u64>() + counts.rollbacks), (0, 1), "{state}");
         for restarts in [false, true] {
             if restarts {
-                bench = bench.reopen();
+                broker = broker.crash_and_reopen();
             }
-            let before = (bench.machine.store.written(), bench.snapshot().transactions);
+            let before = (broker.machine.store.written(), broker.snapshot().transactions);
             for half in [&first, &half] {
                 let codes = [
-                    end(&mut bench, half, decision),
-                    end(&mut bench, half, opposite),
-                    resume(&mut bench, half.physical),
+                    end(&mut broker, half, decision),
+                    end(&mut broker, half, opposite),
+                    resume(&mut broker, half.physical),
                 ];
                 assert_eq!(codes, [0, ILLEGAL_OPERATION, ILLEGAL_OPERATION], "{decision} when {state}");
             }
-            assert!(collect_checks(&mut bench, CHECK_INTERVAL).is_empty(), "{decision} when {state}");
-            assert_eq!((bench.machine.store.written(), bench.snapshot().transactions), before, "{state}");
-            assert_eq!(bodies(&bench, "t"), expected, "{state}");
+            assert!(collect_checks(&mut broker, CHECK_INTERVAL).is_empty(), "{decision} when {state}");
+            assert_eq!((broker.machine.store.written(), broker.snapshot().transactions), before, "{state}");
+            assert_eq!(bodies(&broker, "t"), expected, "{state}");
         }
     }
 }
@@ -70,51 +70,55 @@ fn decision_racing_with_a_check_round_is_final() {
         let decisions = [(COMMIT, ROLLBACK, "a"), (ROLLBACK, COMMIT, "")];
         (0..3).flat_map(move |order| decisions.map(|decision| (checks_max, order, decision)))
     }) {
-        let mut bench = bench(&format!("transactionCheckMax = {checks_max}"));
-        prepare(&mut bench, "a", &[]);
-        let half = collect_checks(&mut bench, CHECK_INTERVAL).remove(0);
-        bench.now = bench.now.plus(CHECK_INTERVAL);
-        let round = bench.single_turn(Vec::new());
+        let mut broker = broker_with_topic(&format!("transactionCheckMax = {checks_max}"));
+        prepare(&mut broker, "a", &[]);
+        let half = collect_checks(&mut broker, CHECK_INTERVAL).remove(0);
+        broker.now = broker.now.plus(CHECK_INTERVAL);
+        let round = broker.single_turn(Vec::new());
         assert!(round.iter().any(|event| matches!(event, Event::TransactionsRead(_))), "the round reads");
         let request =
             Event::Request { id: RequestId(u64::MAX), client: client(1), command: end_request(&half, decision, &[]) };
-        let decision_events = bench.single_turn(vec![request]);
+        let decision_events = broker.single_turn(vec![request]);
         let turns = match order {
             0 => [decision_events, round],
             1 => [round, decision_events],
             _ => [round.into_iter().chain(decision_events).collect(), Vec::new()],
         };
-        let later: Vec<_> = turns.into_iter().flat_map(|events| bench.single_turn(events)).collect();
-        later.into_iter().for_each(|event| bench.event(event));
-        bench.pass(0);
+        let later: Vec<_> = turns.into_iter().flat_map(|events| broker.single_turn(events)).collect();
+        later.into_iter().for_each(|event| broker.handle_event(event));
+        broker.advance_millis(0);
         let case = format!("{decision} with {checks_max} checks, order {order}");
-        assert_eq!(bench.answer(RequestId(u64::MAX)).unwrap().code, 0, "{case}");
-        assert_eq!(end(&mut bench, &half, opposite), ILLEGAL_OPERATION, "{case}");
-        bench.outside.clear();
-        assert_eq!((collect_checks(&mut bench, CHECK_INTERVAL).len(), &*bodies(&bench, "t")), (0, expected), "{case}");
+        assert_eq!(broker.take_response(RequestId(u64::MAX)).unwrap().code, 0, "{case}");
+        assert_eq!(end(&mut broker, &half, opposite), ILLEGAL_OPERATION, "{case}");
+        broker.recorded_actions.clear();
+        assert_eq!(
+            (collect_checks(&mut broker, CHECK_INTERVAL).len(), &*bodies(&broker, "t")),
+            (0, expected),
+            "{case}"
+        );
     }
 }
 
 #[test]
 fn rollback_of_a_retention_copy_is_final() {
-    let mut bench = bench("transactionCheckInterval = 100000");
-    prepare(&mut bench, "a", &[]);
-    expire_first_file(&mut bench);
-    let copy = collect_checks(&mut bench, 10_000).remove(0);
-    assert_eq!(end(&mut bench, &copy, ROLLBACK), 0);
-    let mut bench = bench.reopen();
-    assert_eq!([end(&mut bench, &copy, COMMIT), resume(&mut bench, copy.physical)], [ILLEGAL_OPERATION; 2]);
+    let mut broker = broker_with_topic("transactionCheckInterval = 100000");
+    prepare(&mut broker, "a", &[]);
+    expire_first_file(&mut broker);
+    let copy = collect_checks(&mut broker, 10_000).remove(0);
+    assert_eq!(end(&mut broker, &copy, ROLLBACK), 0);
+    let mut broker = broker.crash_and_reopen();
+    assert_eq!([end(&mut broker, &copy, COMMIT), resume(&mut broker, copy.physical)], [ILLEGAL_OPERATION; 2]);
 }
 
 #[test]
-fn a_repeated_decision_is_not_confirmed_before_the_first_is_on_disk() {
-    let mut bench = bench("flushDiskType = \"SYNC_FLUSH\"");
-    let half = prepare(&mut bench, "a", &[]);
-    bench.jobs_run = false;
-    bench.send_together(&[end_request(&half, COMMIT, &[]), end_request(&half, COMMIT, &[])], true);
-    assert_eq!(bench.replies, []);
-    bench.jobs_run = true;
-    bench.pass(0);
-    assert_eq!(bench.replies.drain(..).map(|(_, response)| response.code).collect::<Vec<_>>(), [0, 0]);
-    assert_eq!((end(&mut bench, &half, COMMIT), &*bodies(&bench, "t")), (0, "a"));
+fn a_repeated_decision_gets_no_response_before_the_first_is_on_disk() {
+    let mut broker = broker_with_topic("flushDiskType = \"SYNC_FLUSH\"");
+    let half = prepare(&mut broker, "a", &[]);
+    broker.store_jobs_enabled = false;
+    broker.send_together(&[end_request(&half, COMMIT, &[]), end_request(&half, COMMIT, &[])], true);
+    assert_eq!(broker.replies, []);
+    broker.store_jobs_enabled = true;
+    broker.advance_millis(0);
+    assert_eq!(broker.replies.drain(..).map(|(_, response)| response.code).collect::<Vec<_>>(), [0, 0]);
+    assert_eq!((end(&mut broker, &half, COMMIT), &*bodies(&broker, "t")), (0, "a"));
 }

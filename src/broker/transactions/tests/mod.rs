@@ -15,8 +15,8 @@ use crate::broker::engine::action::{Action, AfterEscape};
 use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::event::Event;
 use crate::broker::ha::member_group::Members;
-use crate::broker::testing::messages::{bench, bodies, messages};
-use crate::broker::testing::{Bench, command, send_fields};
+use crate::broker::testing::messages::{bodies, broker_with_topic, messages};
+use crate::broker::testing::{TestBroker, command, send_fields};
 use crate::broker::transactions::GROUP;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -44,13 +44,13 @@ pub(crate) struct HalfReceipt {
 }
 
 /// Sends a half message whose body and `UNIQ_KEY` are both `id`.
-pub(crate) fn prepare(bench: &mut Bench, id: &str, extra: &[(&str, &str)]) -> HalfReceipt {
+pub(crate) fn prepare(broker: &mut TestBroker, id: &str, extra: &[(&str, &str)]) -> HalfReceipt {
     let props =
         properties::from_pairs([("TRAN_MSG", "true"), ("UNIQ_KEY", id)].into_iter().chain(extra.iter().copied()));
     let mut send = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &props), id.to_owned());
-    send.ext.set("g", bench.now.wall);
-    let sent = bench.send(send);
-    let response = bench.answer(sent).unwrap();
+    send.ext.set("g", broker.now.wall);
+    let sent = broker.send(send);
+    let response = broker.take_response(sent).unwrap();
     assert_eq!(response.code, 0, "{:?}", response.remark);
     let physical = message_id::decode(response.ext.get("msgId").unwrap()).unwrap().1;
     HalfReceipt { id: id.to_owned(), offset: response.ext.get("queueOffset").unwrap().to_owned(), physical }
@@ -69,24 +69,24 @@ pub(crate) fn end_request(half: &HalfReceipt, decision: &str, extra: &[(&str, &s
     command(request::END_TRANSACTION, &[&fields, extra].concat(), "")
 }
 
-fn response_code(bench: &mut Bench, request: Command) -> i32 {
-    let id = bench.send(request);
-    bench.answer(id).unwrap().code
+fn response_code(broker: &mut TestBroker, request: Command) -> i32 {
+    let id = broker.send(request);
+    broker.take_response(id).unwrap().code
 }
 
-pub(crate) fn end(bench: &mut Bench, half: &HalfReceipt, decision: &str) -> i32 {
-    response_code(bench, end_request(half, decision, &[]))
+pub(crate) fn end(broker: &mut TestBroker, half: &HalfReceipt, decision: &str) -> i32 {
+    response_code(broker, end_request(half, decision, &[]))
 }
 
-pub(crate) fn resume(bench: &mut Bench, at: PhysicalOffset) -> i32 {
-    let id = message_id::encode(bench.machine.core.turn.store_host(), at);
-    bench.ask(request::RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id)], "").code
+pub(crate) fn resume(broker: &mut TestBroker, at: PhysicalOffset) -> i32 {
+    let id = message_id::encode(broker.machine.core.turn.store_host(), at);
+    broker.call(request::RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id)], "").code
 }
 
 /// Advances time by `millis` and returns the check-backs that the producer received.
-pub(crate) fn collect_checks(bench: &mut Bench, millis: i64) -> Vec<HalfReceipt> {
-    bench.beat(1, "g", &[]);
-    bench.pass(millis);
+pub(crate) fn collect_checks(broker: &mut TestBroker, millis: i64) -> Vec<HalfReceipt> {
+    broker.heartbeat(1, "g", &[]);
+    broker.advance_millis(millis);
     let check = |action| match action {
         Action::NotifyClient { command, .. } if command.code == request::CHECK_TRANSACTION_STATE => {
             let (body, field) = (command.body.to_bytes(), |name| command.ext.get(name).unwrap().to_owned());
@@ -100,31 +100,31 @@ pub(crate) fn collect_checks(bench: &mut Bench, millis: i64) -> Vec<HalfReceipt>
         }
         _ => None,
     };
-    bench.outside.drain(..).filter_map(check).collect()
+    broker.recorded_actions.drain(..).filter_map(check).collect()
 }
 
 pub(crate) fn ids(halves: &[HalfReceipt]) -> String {
     halves.iter().map(|half| half.id.as_str()).collect()
 }
 
-fn checkpoint_offset(bench: &Bench) -> Option<i64> {
-    bench.machine.core.consumption.offsets.get(HALVES, GROUP, QueueId(0)).map(|offset| offset.0)
+fn checkpoint_offset(broker: &TestBroker) -> Option<i64> {
+    broker.machine.core.consumption.offsets.get(HALVES, GROUP, QueueId(0)).map(|offset| offset.0)
 }
 
 /// Appends `added` to the commit log and starts a new core on it, which replays from half message offset `from`.
-fn restart(bench: &mut Bench, added: Vec<NewMessage>, from: i64) {
+fn restart(broker: &mut TestBroker, added: Vec<NewMessage>, from: i64) {
     for message in added {
-        bench
+        broker
             .machine
             .store
-            .append(&[Append { messages: smallvec::smallvec![message] }], bench.now.wall)
+            .append(&[Append { messages: smallvec::smallvec![message] }], broker.now.wall)
             .remove(0)
             .unwrap();
     }
-    let config = Arc::clone(&bench.machine.core.turn.config);
-    bench.machine.core =
-        Core::new(config, bench.machine.store.view(), &LoadedMetadata::default(), bench.now, 8).unwrap();
-    bench.commit(HALVES, GROUP, from);
+    let config = Arc::clone(&broker.machine.core.turn.config);
+    broker.machine.core =
+        Core::new(config, broker.machine.store.view(), &LoadedMetadata::default(), broker.now, 8).unwrap();
+    broker.commit_offset(HALVES, GROUP, from);
 }
 
 fn with_property(message: &NewMessage, name: &str, value: &str) -> NewMessage {
@@ -135,28 +135,28 @@ fn with_property(message: &NewMessage, name: &str, value: &str) -> NewMessage {
 
 #[test]
 fn message_is_visible_once_and_only_after_commit() {
-    let mut bench = bench("");
-    let [a, b] = ["a", "b"].map(|id| prepare(&mut bench, id, &[]));
-    assert_eq!((end(&mut bench, &a, "0"), bodies(&bench, "t")), (0, String::new()));
-    assert_eq!([COMMIT, COMMIT, ROLLBACK].map(|decision| end(&mut bench, &b, decision)), [0, 0, 604]);
-    assert_eq!([ROLLBACK, ROLLBACK, COMMIT].map(|decision| end(&mut bench, &a, decision)), [0, 0, 604]);
+    let mut broker = broker_with_topic("");
+    let [a, b] = ["a", "b"].map(|id| prepare(&mut broker, id, &[]));
+    assert_eq!((end(&mut broker, &a, "0"), bodies(&broker, "t")), (0, String::new()));
+    assert_eq!([COMMIT, COMMIT, ROLLBACK].map(|decision| end(&mut broker, &b, decision)), [0, 0, 604]);
+    assert_eq!([ROLLBACK, ROLLBACK, COMMIT].map(|decision| end(&mut broker, &a, decision)), [0, 0, 604]);
     assert_eq!(
-        ["t", OPERATIONS].map(|topic| bodies(&bench, topic)),
+        ["t", OPERATIONS].map(|topic| bodies(&broker, topic)),
         ["b", "1,0,"],
         "a repeated decision appends nothing"
     );
-    let message = &messages(&bench, "t")[0];
+    let message = &messages(&broker, "t")[0];
     assert_eq!((message.sys_flag, message.prepared_transaction_offset), (8, b.physical));
-    assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "");
-    let (_, counts) = bench.snapshot().transactions[0];
+    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL)), "");
+    let (_, counts) = broker.snapshot().transactions[0];
     assert_eq!((counts.open, counts.commits[0], counts.rollbacks), (0, 1, 1));
 }
 
 #[test]
 fn mismatched_end_request_changes_nothing() {
-    let mut bench = bench("");
-    bench.produce("t", 1, "no half message", "");
-    let a = prepare(&mut bench, "a", &[]);
+    let mut broker = broker_with_topic("");
+    broker.produce("t", 1, "no half message", "");
+    let a = prepare(&mut broker, "a", &[]);
     let wrong: [&[(&str, &str)]; 6] = [
         &[("producerGroup", "other")],
         &[("tranStateTableOffset", "1")],
@@ -165,163 +165,169 @@ fn mismatched_end_request_changes_nothing() {
         &[("transactionId", "b"), ("msgId", "b")],
         &[("commitOrRollback", "4")],
     ];
-    assert_eq!(wrong.map(|fields| response_code(&mut bench, end_request(&a, COMMIT, fields))), [1, 1, 1, 1, 1, 29]);
-    assert_eq!(resume(&mut bench, PhysicalOffset(0)), 1);
+    assert_eq!(wrong.map(|fields| response_code(&mut broker, end_request(&a, COMMIT, fields))), [1, 1, 1, 1, 1, 29]);
+    assert_eq!(resume(&mut broker, PhysicalOffset(0)), 1);
     assert_eq!(
-        (ids(&collect_checks(&mut bench, CHECK_INTERVAL)), bodies(&bench, "t")),
+        (ids(&collect_checks(&mut broker, CHECK_INTERVAL)), bodies(&broker, "t")),
         ("a".to_owned(), String::new())
     );
 }
 
 #[test]
 fn disabling_transactions_rejects_half_messages_but_not_retries() {
-    let mut bench = bench("rejectTransactionMessage = true");
-    assert_eq!(["t", "%RETRY%g"].map(|topic| bench.produce(topic, 0, "x", "TRAN_MSG\u{1}true").code), [16, 0]);
-    assert_eq!(bodies(&bench, "%RETRY%g"), "x");
+    let mut broker = broker_with_topic("rejectTransactionMessage = true");
+    assert_eq!(["t", "%RETRY%g"].map(|topic| broker.produce(topic, 0, "x", "TRAN_MSG\u{1}true").code), [16, 0]);
+    assert_eq!(bodies(&broker, "%RETRY%g"), "x");
 }
 
 #[test]
 fn any_copy_ends_the_transaction() {
     for first in 0..3 {
-        let mut bench = bench("");
-        let mut copies = vec![prepare(&mut bench, "a", &[])];
-        (0..2).for_each(|_| copies.extend(collect_checks(&mut bench, CHECK_INTERVAL)));
+        let mut broker = broker_with_topic("");
+        let mut copies = vec![prepare(&mut broker, "a", &[])];
+        (0..2).for_each(|_| copies.extend(collect_checks(&mut broker, CHECK_INTERVAL)));
         assert_eq!(ids(&copies), "aaa");
         copies.rotate_left(first);
         for copy in &copies {
-            assert_eq!((end(&mut bench, copy, COMMIT), bodies(&bench, "t")), (0, "a".to_owned()));
+            assert_eq!((end(&mut broker, copy, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
         }
-        assert_eq!((collect_checks(&mut bench, CHECK_INTERVAL).len(), &bodies(&bench, OPERATIONS)[..6]), (0, "0,1,2,"));
+        assert_eq!(
+            (collect_checks(&mut broker, CHECK_INTERVAL).len(), &bodies(&broker, OPERATIONS)[..6]),
+            (0, "0,1,2,")
+        );
     }
 }
 
 #[test]
 fn no_check_back_before_the_timeout_or_during_immunity() {
-    let mut bench = bench("transactionCheckInterval = 1000\ntransactionCheckMax = 1");
-    prepare(&mut bench, "a", &[]);
+    let mut broker = broker_with_topic("transactionCheckInterval = 1000\ntransactionCheckMax = 1");
+    prepare(&mut broker, "a", &[]);
     let [b, _, d] = [("b", "9"), ("c", "2"), ("d", "60")]
-        .map(|(id, seconds)| prepare(&mut bench, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]));
-    let seconds: Vec<_> = (0..10).map(|_| ids(&collect_checks(&mut bench, 1_000))).collect();
+        .map(|(id, seconds)| prepare(&mut broker, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]));
+    let seconds: Vec<_> = (0..10).map(|_| ids(&collect_checks(&mut broker, 1_000))).collect();
     assert_eq!(seconds, ["", "", "c", "", "", "a", "", "", "", "b"]);
-    assert_eq!([&b, &d].map(|half| end(&mut bench, half, COMMIT)), [604, 0]);
-    assert_eq!(response_code(&mut bench, end_request(&b, COMMIT, &[("fromTransactionCheck", "true")])), 0);
-    assert_eq!(bodies(&bench, "t"), "db");
+    assert_eq!([&b, &d].map(|half| end(&mut broker, half, COMMIT)), [604, 0]);
+    assert_eq!(response_code(&mut broker, end_request(&b, COMMIT, &[("fromTransactionCheck", "true")])), 0);
+    assert_eq!(bodies(&broker, "t"), "db");
 }
 
 #[test]
 fn given_up_transaction_can_be_resumed_or_committed_late() {
-    let mut bench = bench("transactionCheckMax = 2");
-    let [a, b] = ["a", "b"].map(|id| prepare(&mut bench, id, &[]));
-    assert_eq!([(); 4].map(|()| ids(&collect_checks(&mut bench, CHECK_INTERVAL))), ["ab", "ab", "", ""]);
-    assert_eq!(bodies(&bench, GIVEN_UP), "ab");
-    assert!(bench.machine.core.metadata.topics.get(GIVEN_UP).is_some());
-    assert_eq!([(); 2].map(|()| resume(&mut bench, a.physical)), [0, 0]);
-    assert_eq!([(); 2].map(|()| end(&mut bench, &b, COMMIT)), [0, 0]);
-    let again = collect_checks(&mut bench, CHECK_INTERVAL);
-    assert_eq!((ids(&again), end(&mut bench, &again[0], COMMIT)), ("a".to_owned(), 0));
-    restart(&mut bench, Vec::new(), 0);
-    assert_eq!((resume(&mut bench, a.physical), end(&mut bench, &b, COMMIT)), (604, 0));
-    assert_eq!((collect_checks(&mut bench, CHECK_INTERVAL).len(), bodies(&bench, "t")), (0, "ba".to_owned()));
+    let mut broker = broker_with_topic("transactionCheckMax = 2");
+    let [a, b] = ["a", "b"].map(|id| prepare(&mut broker, id, &[]));
+    assert_eq!([(); 4].map(|()| ids(&collect_checks(&mut broker, CHECK_INTERVAL))), ["ab", "ab", "", ""]);
+    assert_eq!(bodies(&broker, GIVEN_UP), "ab");
+    assert!(broker.machine.core.metadata.topics.get(GIVEN_UP).is_some());
+    assert_eq!([(); 2].map(|()| resume(&mut broker, a.physical)), [0, 0]);
+    assert_eq!([(); 2].map(|()| end(&mut broker, &b, COMMIT)), [0, 0]);
+    let again = collect_checks(&mut broker, CHECK_INTERVAL);
+    assert_eq!((ids(&again), end(&mut broker, &again[0], COMMIT)), ("a".to_owned(), 0));
+    restart(&mut broker, Vec::new(), 0);
+    assert_eq!((resume(&mut broker, a.physical), end(&mut broker, &b, COMMIT)), (604, 0));
+    assert_eq!((collect_checks(&mut broker, CHECK_INTERVAL).len(), bodies(&broker, "t")), (0, "ba".to_owned()));
 }
 
 #[test]
 fn check_round_proceeds_in_batches() {
-    let mut bench = bench("");
+    let mut broker = broker_with_topic("");
     for number in 0..150 {
-        prepare(&mut bench, &number.to_string(), &[]);
+        prepare(&mut broker, &number.to_string(), &[]);
     }
-    assert_eq!([CHECK_INTERVAL, 10, 10, 10].map(|millis| collect_checks(&mut bench, millis).len()), [64, 64, 22, 0]);
+    assert_eq!([CHECK_INTERVAL, 10, 10, 10].map(|millis| collect_checks(&mut broker, millis).len()), [64, 64, 22, 0]);
 }
 
 #[test]
 fn committed_message_counts_as_the_op_record() {
-    let mut bench = bench("messageIndexEnable = false");
-    let [_, b, c] = ["a", "b", "c"].map(|id| prepare(&mut bench, id, &[]));
-    let half = messages(&bench, HALVES).remove(1);
+    let mut broker = broker_with_topic("messageIndexEnable = false");
+    let [_, b, c] = ["a", "b", "c"].map(|id| prepare(&mut broker, id, &[]));
+    let half = messages(&broker, HALVES).remove(1);
     restart(
-        &mut bench,
+        &mut broker,
         vec![NewMessage { topic: "t".into(), sys_flag: 8, prepared_transaction_offset: b.physical, ..half }],
         0,
     );
-    assert_eq!(end(&mut bench, &c, COMMIT), 0, "the request waits for the replay");
-    assert_eq!(bodies(&bench, OPERATIONS), "1,2,");
-    assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "a");
+    assert_eq!(end(&mut broker, &c, COMMIT), 0, "the request waits for the replay");
+    assert_eq!(bodies(&broker, OPERATIONS), "1,2,");
+    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL)), "a");
 }
 
 #[test]
 fn copies_made_by_java_end_with_their_original() {
     for from in [0, 4] {
-        let mut bench = bench("");
-        let [.., c, d] = ["a", "b", "c", "d"].map(|id| prepare(&mut bench, id, &[]));
-        assert_eq!((end(&mut bench, &c, COMMIT), end(&mut bench, &d, ROLLBACK)), (0, 0));
-        let halves = messages(&bench, HALVES);
+        let mut broker = broker_with_topic("");
+        let [.., c, d] = ["a", "b", "c", "d"].map(|id| prepare(&mut broker, id, &[]));
+        assert_eq!((end(&mut broker, &c, COMMIT), end(&mut broker, &d, ROLLBACK)), (0, 0));
+        let halves = messages(&broker, HALVES);
         let added = vec![
             with_property(&halves[0], key::TRANSACTION_CHECK_TIMES, "1"),
             with_property(&halves[1], key::TRANSACTION_PREPARED_QUEUE_OFFSET, "1"),
             with_property(&halves[2], key::TRANSACTION_CHECK_TIMES, "1"),
-            NewMessage { body: "1".into(), ..messages(&bench, OPERATIONS).remove(0) },
+            NewMessage { body: "1".into(), ..messages(&broker, OPERATIONS).remove(0) },
         ];
-        restart(&mut bench, added, from);
-        assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "a", "from {from}");
+        restart(&mut broker, added, from);
+        assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL)), "a", "from {from}");
     }
 }
 
 #[test]
 fn checkpoint_passes_only_durably_ended_transactions() {
-    let mut bench = bench("");
-    let [a, _] = ["a", "b"].map(|id| prepare(&mut bench, id, &[]));
-    bench.jobs_run = false;
-    end(&mut bench, &a, COMMIT);
-    (0..3).for_each(|_| bench.pass(1_000));
-    assert!(checkpoint_offset(&bench) <= Some(0));
-    bench.jobs_run = true;
-    (0..25).for_each(|_| bench.pass(1_000));
-    assert_eq!(checkpoint_offset(&bench), Some(1));
-    restart(&mut bench, Vec::new(), 9);
-    bench.pass(0);
-    assert_eq!(checkpoint_offset(&bench), Some(0), "a checkpoint from a longer log moves back immediately");
-    assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "b");
+    let mut broker = broker_with_topic("");
+    let [a, _] = ["a", "b"].map(|id| prepare(&mut broker, id, &[]));
+    broker.store_jobs_enabled = false;
+    end(&mut broker, &a, COMMIT);
+    (0..3).for_each(|_| broker.advance_millis(1_000));
+    assert!(checkpoint_offset(&broker) <= Some(0));
+    broker.store_jobs_enabled = true;
+    (0..25).for_each(|_| broker.advance_millis(1_000));
+    assert_eq!(checkpoint_offset(&broker), Some(1));
+    restart(&mut broker, Vec::new(), 9);
+    broker.advance_millis(0);
+    assert_eq!(checkpoint_offset(&broker), Some(0), "a checkpoint from a longer log moves back immediately");
+    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL)), "b");
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the test makes a file old")]
 fn a_half_message_outlives_its_file() {
-    let mut bench = bench("transactionCheckInterval = 100000");
-    prepare(&mut bench, "a", &[]);
-    while bench.machine.store.written().0 < 1_100_000 {
-        bench.produce("t", 1, &"x".repeat(2_000), "");
+    let mut broker = broker_with_topic("transactionCheckInterval = 100000");
+    prepare(&mut broker, "a", &[]);
+    while broker.machine.store.written().0 < 1_100_000 {
+        broker.produce("t", 1, &"x".repeat(2_000), "");
     }
-    let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+    let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
     std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     for _ in 0..90 {
-        bench.ask(request::DELETE_EXPIRED_COMMITLOG, &[], "");
-        assert_eq!(ids(&collect_checks(&mut bench, 1_000)), "");
+        broker.call(request::DELETE_EXPIRED_COMMITLOG, &[], "");
+        assert_eq!(ids(&collect_checks(&mut broker, 1_000)), "");
     }
     assert!(!file.exists());
-    let check = collect_checks(&mut bench, 10_000).remove(0);
-    assert_eq!((end(&mut bench, &check, COMMIT), bodies(&bench, "t")), (0, "a".to_owned()));
+    let check = collect_checks(&mut broker, 10_000).remove(0);
+    assert_eq!((end(&mut broker, &check, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
 }
 
 #[test]
 fn an_acting_slave_hands_open_transactions_over_once() {
-    let mut master = bench("");
+    let mut master = broker_with_topic("");
     let [a, _] = ["a", "b"].map(|id| prepare(&mut master, id, &[]));
     end(&mut master, &a, ROLLBACK);
-    let mut slave = Bench::with(ACTING_MASTER_CONFIG);
-    [HALVES, OPERATIONS].iter().flat_map(|topic| messages(&master, topic)).for_each(|message| slave.copied(message));
-    let round = |slave: &mut Bench, result: Result<(), String>| {
-        slave.pass(CHECK_INTERVAL);
+    let mut slave = TestBroker::with_config(ACTING_MASTER_CONFIG);
+    [HALVES, OPERATIONS]
+        .iter()
+        .flat_map(|topic| messages(&master, topic))
+        .for_each(|message| slave.append_as_replicated(message));
+    let round = |slave: &mut TestBroker, result: Result<(), String>| {
+        slave.advance_millis(CHECK_INTERVAL);
         let mut escaped = String::new();
-        for action in std::mem::take(&mut slave.outside) {
+        for action in std::mem::take(&mut slave.recorded_actions) {
             if let Action::Escape { message, then: then @ AfterEscape::HalfMessage { .. }, .. } = action {
                 escaped.extend([&*message.topic, std::str::from_utf8(&message.body).unwrap()]);
-                slave.event(Event::Escaped { then, result: result.clone() });
+                slave.handle_event(Event::Escaped { then, result: result.clone() });
             }
         }
         (escaped, checkpoint_offset(slave))
     };
     assert_eq!(round(&mut slave, Ok(())), (String::new(), None), "while it has a master");
-    slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     assert_eq!(round(&mut slave, Err("no master".to_owned())), ("tb".to_owned(), Some(1)));
     assert_eq!(round(&mut slave, Ok(())), ("tb".to_owned(), Some(2)));
     assert_eq!(round(&mut slave, Ok(())), (String::new(), Some(2)));
@@ -329,39 +335,39 @@ fn an_acting_slave_hands_open_transactions_over_once() {
 
 #[test]
 fn slave_stepping_down_finishes_one_escape_and_leaves_the_rest_to_its_master() {
-    let mut master = bench("");
+    let mut master = broker_with_topic("");
     ["a", "b"].into_iter().for_each(|id| drop(prepare(&mut master, id, &[])));
-    let mut slave = Bench::with(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
-    messages(&master, HALVES).into_iter().for_each(|message| slave.copied(message));
-    slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
-    slave.pass(CHECK_INTERVAL);
-    let Some(Action::Escape { then, .. }) = slave.outside.pop() else { panic!("nothing is handed over") };
-    let step_down = |slave: &mut Bench| slave.ask(crate::protocol::codes::own::STEP_DOWN, &[], "").code;
+    let mut slave = TestBroker::with_config(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
+    messages(&master, HALVES).into_iter().for_each(|message| slave.append_as_replicated(message));
+    slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    slave.advance_millis(CHECK_INTERVAL);
+    let Some(Action::Escape { then, .. }) = slave.recorded_actions.pop() else { panic!("nothing is handed over") };
+    let step_down = |slave: &mut TestBroker| slave.call(crate::protocol::codes::own::STEP_DOWN, &[], "").code;
     assert_eq!(step_down(&mut slave), 2);
-    slave.event(Event::Escaped { then, result: Ok(()) });
+    slave.handle_event(Event::Escaped { then, result: Ok(()) });
     assert_eq!((step_down(&mut slave), checkpoint_offset(&slave)), (0, Some(1)));
-    (0..9).for_each(|_| slave.pass(1_000));
-    assert!(!slave.outside.iter().any(|action| matches!(action, Action::Escape { .. })));
+    (0..9).for_each(|_| slave.advance_millis(1_000));
+    assert!(!slave.recorded_actions.iter().any(|action| matches!(action, Action::Escape { .. })));
 }
 
 #[test]
 fn acting_slave_escapes_transactions_in_offset_order() {
-    let mut master = bench("");
+    let mut master = broker_with_topic("");
     prepare(&mut master, "a", &[]);
     for id in ["b", "c"] {
         prepare(&mut master, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, "1")]);
     }
-    let mut slave = Bench::with(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
-    messages(&master, HALVES).into_iter().for_each(|message| slave.copied(message));
-    slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    let mut slave = TestBroker::with_config(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
+    messages(&master, HALVES).into_iter().for_each(|message| slave.append_as_replicated(message));
+    slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     let mut round = |millis, refused: &str| {
-        slave.pass(millis);
+        slave.advance_millis(millis);
         let mut stored_count = 0;
-        while let Some(action) = slave.outside.pop() {
+        while let Some(action) = slave.recorded_actions.pop() {
             if let Action::Escape { message, then, .. } = action {
                 let result = if message.body == refused { Err("no master".to_owned()) } else { Ok(()) };
                 stored_count += i32::from(result.is_ok());
-                slave.event(Event::Escaped { then, result });
+                slave.handle_event(Event::Escaped { then, result });
             }
         }
         (stored_count, checkpoint_offset(&slave).unwrap_or(0))
@@ -374,13 +380,13 @@ fn committed_message_is_the_same_from_cache_or_log() {
     let stale = [(key::REAL_TOPIC, "old"), (key::TRANSACTION_CHECK_TIMES, "3"), (key::TRANSACTION_ID, "old")];
     for extra in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale] {
         let [cached, read] = [false, true].map(|restarts| {
-            let mut bench = bench("");
-            let half = prepare(&mut bench, "a", extra);
+            let mut broker = broker_with_topic("");
+            let half = prepare(&mut broker, "a", extra);
             if restarts {
-                restart(&mut bench, Vec::new(), 0);
+                restart(&mut broker, Vec::new(), 0);
             }
-            assert_eq!(end(&mut bench, &half, COMMIT), 0);
-            messages(&bench, "t").remove(0)
+            assert_eq!(end(&mut broker, &half, COMMIT), 0);
+            messages(&broker, "t").remove(0)
         });
         assert_eq!(format!("{cached:?}"), format!("{read:?}"));
         let names = [key::PRODUCER_GROUP, key::TRANSACTION_ID, key::REAL_TOPIC, key::TRANSACTION_CHECK_TIMES];

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use self::state::RegistrationState;
 use super::calls::EncodedBody;
-use super::{DuplicateMaster, Membership, NameServerStatus, Registration};
+use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration};
 use crate::broker::{Members, Upstream};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 
@@ -84,7 +84,7 @@ pub(super) enum Outcome {
     /// The group's members, from a member query.
     Members(Members),
     /// The NameServer responded with an error, or its response could not be parsed.
-    Refused(String),
+    Failed(String),
     /// The registration was refused because another master with this broker name is alive.
     DuplicateMaster(DuplicateMaster),
     /// No response arrived.
@@ -125,19 +125,19 @@ struct BrokerEntry {
 }
 
 impl BrokerEntry {
-    fn group(&self) -> Option<&Membership> {
-        self.payload.registration.group.as_ref()
+    fn acting_master(&self) -> Option<&ActingMasterOptions> {
+        self.payload.registration.acting_master.as_ref()
     }
 
     /// Returns the interval of member queries, or `None` if the broker makes none.
     fn member_poll_interval(&self) -> Option<Duration> {
         let registration = &self.payload.registration;
-        let group = registration.group.as_ref().map(|group| group.member_period);
+        let group = registration.acting_master.as_ref().map(|group| group.member_period);
         group.or(registration.queries_members.then_some(registration.period))
     }
 
-    fn is_joining(&self) -> bool {
-        self.group().is_some_and(|group| group.joining)
+    fn is_pre_online(&self) -> bool {
+        self.acting_master().is_some_and(|group| group.is_pre_online)
     }
 }
 
@@ -164,7 +164,7 @@ impl Health {
                 self.reachable = Some(true);
                 self.last_success = Some(now);
             }
-            Outcome::Refused(error) | Outcome::DuplicateMaster(DuplicateMaster { reason: error, .. }) => {
+            Outcome::Failed(error) | Outcome::DuplicateMaster(DuplicateMaster { reason: error, .. }) => {
                 self.reachable = Some(true);
                 self.last_error = Some((now, error.clone()));
             }
@@ -186,11 +186,11 @@ impl RegistrationPlan {
         let seeks_master = self.brokers.get(&identity).is_some_and(|known| known.seeks_master);
         let broker = BrokerEntry { payload, revision, seeks_master };
         // A pre-online broker must not appear in routes, so a pending unregistration stays pending.
-        let joining = broker.is_joining();
+        let is_pre_online = broker.is_pre_online();
         self.brokers.insert(identity.clone(), broker);
         for server in self.servers.values_mut() {
             let state = server.states.entry(identity.clone()).or_insert_with(|| RegistrationState::new(now.monotonic));
-            state.pending_unregister = state.pending_unregister.take().filter(|_| joining);
+            state.pending_unregister = state.pending_unregister.take().filter(|_| is_pre_online);
             state.schedule_now(now.monotonic);
         }
         revision
@@ -236,7 +236,7 @@ impl RegistrationPlan {
     }
 
     /// Queries every NameServer immediately, because a member has joined or left this broker's group.
-    pub fn ask_members(&mut self, identity: &BrokerIdentity, now: Timestamps) {
+    pub fn query_members(&mut self, identity: &BrokerIdentity, now: Timestamps) {
         for server in self.servers.values_mut() {
             if let Some(state) = server.states.get_mut(identity) {
                 state.member_poll.schedule_now(now.monotonic);
@@ -309,7 +309,7 @@ impl RegistrationPlan {
             CallKind::Members => {
                 let (response, error) = match outcome {
                     Outcome::Members(members) => (Some(members), None),
-                    Outcome::Refused(error) | Outcome::Unreachable(error) => (None, Some(error)),
+                    Outcome::Failed(error) | Outcome::Unreachable(error) => (None, Some(error)),
                     Outcome::Done | Outcome::Master(_) | Outcome::Changed(_) | Outcome::DuplicateMaster(_) => {
                         (None, None)
                     }
@@ -318,7 +318,7 @@ impl RegistrationPlan {
                 self.merge_members(identity);
                 // NameServers before 5.0 do not support the query, and only an acting-master group depends on it.
                 let should_log =
-                    first_failure && self.brokers.get(identity).is_some_and(|broker| broker.group().is_some());
+                    first_failure && self.brokers.get(identity).is_some_and(|broker| broker.acting_master().is_some());
                 return error.filter(|_| should_log).map(LogEvent::Failed);
             }
             CallKind::Register | CallKind::Query | CallKind::Heartbeat => {}
@@ -336,7 +336,7 @@ impl RegistrationPlan {
             Outcome::Done | Outcome::Master(_) if kind == CallKind::Register && !was_registered => {
                 Some(LogEvent::Registered)
             }
-            Outcome::Refused(error)
+            Outcome::Failed(error)
             | Outcome::DuplicateMaster(DuplicateMaster { reason: error, .. })
             | Outcome::Unreachable(error)
                 if !had_failed =>

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::members::MemberPoll;
 use super::{BrokerEntry, CallKind, Outcome, RegistrationPayload};
-use crate::cluster::registration::Membership;
+use crate::cluster::registration::ActingMasterOptions;
 use crate::protocol::ids::BrokerId;
 
 /// Delay after the first failure.
@@ -88,10 +88,10 @@ impl RegistrationState {
         if let Some(kind) = call {
             self.in_flight = Some((kind, broker.map_or(0, |broker| broker.revision)));
         }
-        let group = broker.and_then(BrokerEntry::group);
+        let group = broker.and_then(BrokerEntry::acting_master);
         let heartbeat = group.filter(|group| self.next_heartbeat(group).is_some_and(|due| due <= now)).map(|group| {
             self.heartbeat_in_flight = true;
-            self.heartbeat_due = now + group.heartbeat_every;
+            self.heartbeat_due = now + group.heartbeat_interval;
             CallKind::Heartbeat
         });
         let polls_members = broker
@@ -107,22 +107,25 @@ impl RegistrationState {
         if self.pending_unregister.is_some() {
             return Some(CallKind::Unregister);
         }
-        let broker = broker.filter(|broker| !broker.is_joining() && self.due <= now)?;
+        let broker = broker.filter(|broker| !broker.is_pre_online() && self.due <= now)?;
         let current = self.registered_revision == Some(broker.revision);
         // Only the response to a registration contains the master's address.
         let query_first = !broker.payload.registration.force && !self.master_unknown && !broker.seeks_master;
         Some(if current && query_first { CallKind::Query } else { CallKind::Register })
     }
 
-    fn next_heartbeat(&self, group: &Membership) -> Option<Duration> {
-        (!group.joining && self.maybe_registered && !self.heartbeat_in_flight && self.pending_unregister.is_none())
-            .then_some(self.heartbeat_due)
+    fn next_heartbeat(&self, group: &ActingMasterOptions) -> Option<Duration> {
+        (!group.is_pre_online
+            && self.maybe_registered
+            && !self.heartbeat_in_flight
+            && self.pending_unregister.is_none())
+        .then_some(self.heartbeat_due)
     }
 
     /// Returns when the next call is due.
     pub fn next_due(&self, broker: &BrokerEntry) -> Option<Duration> {
-        let group = broker.group();
-        let call = (self.in_flight.is_none() && !broker.is_joining()).then_some(self.due);
+        let group = broker.acting_master();
+        let call = (self.in_flight.is_none() && !broker.is_pre_online()).then_some(self.due);
         let heartbeat = group.and_then(|group| self.next_heartbeat(group));
         let member_query = broker.member_poll_interval().and_then(|_| self.member_poll.next_due());
         [call, heartbeat, member_query].into_iter().flatten().min()
@@ -154,8 +157,8 @@ impl RegistrationState {
         match (kind, outcome) {
             (CallKind::Heartbeat, Outcome::Done) => {}
             (_, Outcome::Done | Outcome::Master(_) | Outcome::Members(_)) => {
-                if let Some(group) = broker.group().filter(|_| !self.maybe_registered) {
-                    self.heartbeat_due = now + group.heartbeat_every;
+                if let Some(group) = broker.acting_master().filter(|_| !self.maybe_registered) {
+                    self.heartbeat_due = now + group.heartbeat_interval;
                 }
                 self.registered_revision = Some(revision);
                 self.maybe_registered = true;
@@ -170,7 +173,7 @@ impl RegistrationState {
                 self.registered_revision = None;
                 self.due = now;
             }
-            (_, Outcome::Refused(_) | Outcome::DuplicateMaster(_) | Outcome::Unreachable(_)) => {
+            (_, Outcome::Failed(_) | Outcome::DuplicateMaster(_) | Outcome::Unreachable(_)) => {
                 self.registered_revision = None;
                 self.maybe_registered &= kind != CallKind::Heartbeat;
                 let backoff = RETRY_MIN.saturating_mul(1 << self.failures.min(8)).min(RETRY_MAX);

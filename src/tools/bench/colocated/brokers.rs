@@ -83,7 +83,7 @@ pub(super) struct Brokers {
     pub(super) namesrv: String,
     /// The address of each broker, `broker-0` first.
     pub(super) addresses: Vec<String>,
-    namesrv_program: ChildProcess,
+    namesrv_process: ChildProcess,
     servers: Vec<Server>,
     /// Time from the start of the first process to the registration of the last broker.
     pub(super) startup_time: Duration,
@@ -92,7 +92,7 @@ pub(super) struct Brokers {
 
 /// A server process that hosts brokers and can be restarted.
 struct Server {
-    program: ChildProcess,
+    process: ChildProcess,
     command: Command,
     log: PathBuf,
     brokers: usize,
@@ -135,7 +135,7 @@ impl Brokers {
             env: env.clone(),
             namesrv,
             addresses,
-            namesrv_program,
+            namesrv_process: namesrv_program,
             servers: Vec::new(),
             startup_time: Duration::ZERO,
             _dir: dir,
@@ -146,7 +146,7 @@ impl Brokers {
             let mut command = brokers.command(plan, &path, &format!("server-{number}"), port()?, confs)?;
             let log = path.join(format!("server-{number}.log"));
             let program = ChildProcess::start(&mut command, &log).map_err(Error::Start)?;
-            brokers.servers.push(Server { program, command, log, brokers: confs.len() });
+            brokers.servers.push(Server { process: program, command, log, brokers: confs.len() });
         }
         brokers.wait_for_registration(plan.brokers).await?;
         brokers.startup_time = env.clock.monotonic().saturating_sub(started_at);
@@ -166,22 +166,22 @@ impl Brokers {
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {
-        self.servers.iter().map(|server| server.program.pid()).collect()
+        self.servers.iter().map(|server| server.process.pid()).collect()
     }
 
     /// Kills the first process and restarts it immediately. Returns the number of brokers that it hosts.
-    pub(super) fn crash(&mut self) -> Result<usize, Error> {
+    pub(super) fn kill_and_restart_first(&mut self) -> Result<usize, Error> {
         let Some(server) = self.servers.first_mut() else { return Ok(0) };
-        server.program.kill();
-        server.program = ChildProcess::start(&mut server.command, &server.log).map_err(Error::Start)?;
+        server.process.kill();
+        server.process = ChildProcess::start(&mut server.command, &server.log).map_err(Error::Start)?;
         Ok(server.brokers)
     }
 
     /// Shuts the processes down gracefully.
     pub(super) async fn stop(mut self) {
-        self.servers.iter().for_each(|server| server.program.terminate());
+        self.servers.iter().for_each(|server| server.process.terminate());
         let started_at = self.env.clock.monotonic();
-        while !self.servers.iter_mut().all(|server| server.program.has_exited())
+        while !self.servers.iter_mut().all(|server| server.process.has_exited())
             && self.env.clock.monotonic().saturating_sub(started_at) < STOP_TIMEOUT
         {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -192,9 +192,9 @@ impl Brokers {
     async fn wait_for_registration(&mut self, brokers: usize) -> Result<(), Error> {
         let started_at = self.env.clock.monotonic();
         while self.registered_count().await.is_none_or(|known| known < brokers) {
-            let servers = self.servers.iter_mut().map(|server| &mut server.program);
+            let servers = self.servers.iter_mut().map(|server| &mut server.process);
             if let Some(program) =
-                servers.chain([&mut self.namesrv_program]).find_map(|program| program.has_exited().then_some(program))
+                servers.chain([&mut self.namesrv_process]).find_map(|program| program.has_exited().then_some(program))
             {
                 let output = program.output();
                 let last = output.lines().rev().take(3).collect::<Vec<_>>().join("; ");

@@ -135,7 +135,7 @@ async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Ve
         }
         for kind in kinds {
             eprintln!("round {} of {}: {}", round + 1, trial.arguments.rounds, kind.name());
-            if let Err(error) = trial.native_round(kind, round, samples).await {
+            if let Err(error) = trial.mqcontainer_round(kind, round, samples).await {
                 failures.push(format!("round {}, {}: {error}", round + 1, kind.name()));
             }
         }

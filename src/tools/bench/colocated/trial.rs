@@ -58,7 +58,7 @@ struct Load<'a> {
 
 impl Trial<'_> {
     /// Runs one round with mqcontainer brokers, including their start and shutdown.
-    pub(super) async fn native_round(
+    pub(super) async fn mqcontainer_round(
         &self,
         kind: DeploymentKind,
         round: u32,
@@ -187,7 +187,7 @@ impl Trial<'_> {
     /// messages again.
     async fn measure_crash_recovery(&self, brokers: &mut Brokers) -> Result<MetricValues, Error> {
         let started_at = self.env.clock.monotonic();
-        let crashed = brokers.crash()?;
+        let crashed = brokers.kill_and_restart_first()?;
         for (number, address) in brokers.addresses.iter().enumerate().take(crashed) {
             let target = TargetQueue {
                 topic: TOPIC.into(),

@@ -113,10 +113,17 @@ impl World {
     fn close_link(&mut self, broker: usize, id: u64) {
         let (now, links) = (self.clock(broker).steady, &mut self.running_broker(broker).links);
         let (to, incoming) = match (links.downlinks.remove(&id), links.uplink.take_if(|up| up.id == id)) {
-            (Some(down), _) => (down.to, LinkEvent::Closed { session: SessionId(id) }),
+            (Some(down), _) => (down.to, LinkEvent::FollowerClosed { session: SessionId(id) }),
             (_, Some(up)) => {
                 links.follower.on_disconnected(now);
-                (up.to, LinkEvent::Disconnected { leader: String::new(), reason: String::new(), leader_changed: false })
+                (
+                    up.to,
+                    LinkEvent::LeaderDisconnected {
+                        leader: String::new(),
+                        reason: String::new(),
+                        leader_changed: false,
+                    },
+                )
             }
             (None, None) => return,
         };
@@ -153,7 +160,7 @@ impl World {
                         acknowledged: end,
                         term: log.term,
                     };
-                    LinkEvent::Opened { session, info: session_info, traffic: Arc::default() }
+                    LinkEvent::FollowerOpened { session, info: session_info, traffic: Arc::default() }
                 });
                 self.push_link_input(broker, incoming);
             }
@@ -244,7 +251,7 @@ impl World {
                 self.push_link_input(broker, LinkEvent::LogsCompared { term, end });
                 self.push_link_input(
                     broker,
-                    LinkEvent::Following { leader: String::new(), dialect: Dialect::Ours, leader_info },
+                    LinkEvent::LeaderConnected { leader: String::new(), dialect: Dialect::Ours, leader_info },
                 );
                 self.watch_tables(broker, link.1, WatchTablesResponse::default());
             }

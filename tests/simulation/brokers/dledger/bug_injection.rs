@@ -58,7 +58,7 @@ impl RunningBroker {
                     response.map(|response| if response.code == 0 { without_queue_ends(&response) } else { response });
                 Some(Input::Event(Event::CallCompleted { then: AfterCall::QueueEnds, response }))
             }
-            (Bug::IgnoreUndispatchedChanges, Input::Job(done)) if core.ha.waits_to_lead() => {
+            (Bug::IgnoreUndispatchedChanges, Input::Job(done)) if core.ha.is_awaiting_promotion() => {
                 let events = store.complete(done, now.wall);
                 drop(store.take_undispatched_metadata_changes());
                 events.into_iter().find_map(|event| match event {

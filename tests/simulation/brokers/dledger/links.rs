@@ -77,7 +77,7 @@ impl World {
         }
         let is_known = |running: &mut RunningBroker| running.senders.remove(&id).is_some();
         if self.nodes[link.leader].running.as_mut().is_some_and(is_known) {
-            self.push_input(link.leader, Input::Replication(LinkEvent::Closed { session: SessionId(id) }));
+            self.push_input(link.leader, Input::Replication(LinkEvent::FollowerClosed { session: SessionId(id) }));
         }
     }
 
@@ -127,7 +127,11 @@ impl World {
                 let replica = Replica::Broker(BrokerId(i64::try_from(follower).unwrap() + 1));
                 let session_info =
                     Session { replica, remote: None, since: now, start_offset: end, acknowledged: end, term };
-                LinkEvent::Opened { session, info: session_info, traffic: std::sync::Arc::new(Traffic::default()) }
+                LinkEvent::FollowerOpened {
+                    session,
+                    info: session_info,
+                    traffic: std::sync::Arc::new(Traffic::default()),
+                }
             }
         };
         self.push_input(leader, Input::Replication(incoming));
@@ -276,7 +280,7 @@ impl World {
             }
             self.push_input(
                 member,
-                Input::Replication(LinkEvent::Following { leader, dialect: Dialect::Ours, leader_info }),
+                Input::Replication(LinkEvent::LeaderConnected { leader, dialect: Dialect::Ours, leader_info }),
             );
         }
     }
@@ -369,7 +373,7 @@ fn reset_link(running: &mut RunningBroker, now: Moment) -> Option<Input> {
     running.follower.on_disconnected(now);
     (running.link, running.handshake) = (None, None);
     let has_moved = running.link_target != running.target;
-    let disconnected = LinkEvent::Disconnected {
+    let disconnected = LinkEvent::LeaderDisconnected {
         leader: String::new(),
         reason: "the link is closed".to_owned(),
         leader_changed: has_moved,

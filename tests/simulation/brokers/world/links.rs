@@ -115,8 +115,10 @@ impl World {
         }
         let (incarnation, leader) = (running.incarnation, "leader".to_owned());
         let incoming = match follows {
-            true => LinkEvent::Following { leader, dialect: Dialect::Ours, leader_info: None },
-            false => LinkEvent::Disconnected { leader, reason: "the link is gone".to_owned(), leader_changed: false },
+            true => LinkEvent::LeaderConnected { leader, dialect: Dialect::Ours, leader_info: None },
+            false => {
+                LinkEvent::LeaderDisconnected { leader, reason: "the link is gone".to_owned(), leader_changed: false }
+            }
         };
         self.schedule(0, SimEvent::LinkInput { member, incarnation, incoming });
     }
@@ -188,7 +190,7 @@ impl World {
                 self.deliver_input(
                     member,
                     incarnation,
-                    Input::Replication(LinkEvent::Closed { session: SessionId(link.0) }),
+                    Input::Replication(LinkEvent::FollowerClosed { session: SessionId(link.0) }),
                 )
             }
             (Direction::ToFollower, _) if running.link != Some(link) => Ok(()),

@@ -125,7 +125,7 @@ impl Leadership {
     /// Returns whether this broker is waiting for its store to be promoted, that is, switched from replicating another
     /// broker's log to accepting appends.
     #[must_use]
-    pub fn waits_to_lead(&self) -> bool {
+    pub fn is_awaiting_promotion(&self) -> bool {
         if let Some(replica) = self.replica() {
             return replica.is_ready_for_promotion();
         }
@@ -180,10 +180,10 @@ impl Leadership {
         address: Option<String>,
         end: PhysicalOffset,
     ) {
-        let has_more = end > turn.view.log_range().1;
+        let has_longer_log = end > turn.view.log_range().1;
         if !turn.is_slave()
             && let Some(pre_online) = &mut self.group.pre_online
-            && (address.is_some() || !has_more)
+            && (address.is_some() || !has_longer_log)
         {
             pre_online.on_handshake(slave, address);
         }
@@ -204,8 +204,8 @@ impl Leadership {
 
     /// Returns the next timeout of the pre-online phase or the end of a slave's step-down, whichever is earlier.
     pub(in crate::broker) fn pre_online_deadline(&self) -> Option<Moment> {
-        let part = &self.group;
-        part.next_step_at.into_iter().chain(part.stepped_down.map(|stepped_down| stepped_down.until)).min()
+        let group = &self.group;
+        group.next_step_at.into_iter().chain(group.stepped_down.map(|stepped_down| stepped_down.until)).min()
     }
 
     fn build_request(&self, turn: &Turn, query: PreOnlineQuery) -> Command {

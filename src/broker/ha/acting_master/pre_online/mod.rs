@@ -138,12 +138,12 @@ pub struct PreOnline {
     /// When the master stops waiting for previous slaves that have not connected and that no NameServer reports.
     slave_wait_deadline: Option<Moment>,
     /// The members from whose logs there is nothing more to fetch.
-    compared: BTreeSet<BrokerId>,
+    compared_members: BTreeSet<BrokerId>,
     /// The state of a master's new epoch: `Some(false)` while it is being started, and `Some(true)` once it is saved.
     /// `None` before that, and always on a slave.
-    leading: Option<bool>,
+    is_epoch_saved: Option<bool>,
     /// The members whose metadata and offsets have been merged.
-    done: BTreeSet<BrokerId>,
+    merged_members: BTreeSet<BrokerId>,
     current: Option<(BrokerId, Stage)>,
     is_query_in_flight: bool,
     /// Whether the log contains timer messages, some of which a slave may have delivered.
@@ -151,9 +151,9 @@ pub struct PreOnline {
     /// Whether the master lost power, so that its log may be shorter than before.
     pub(super) has_lost_power: bool,
     retry_at: Moment,
-    failure: Option<String>,
+    last_failure: Option<String>,
     /// The members with which an attempt has failed. `failed_last` is the most recent of them.
-    failed: BTreeSet<BrokerId>,
+    failed_members: BTreeSet<BrokerId>,
     failed_last: Option<BrokerId>,
     /// The number of consecutive stalls of the catch-up with each member.
     stalls: BTreeMap<BrokerId, u32>,
@@ -170,16 +170,16 @@ impl PreOnline {
             awaited,
             on_handshake: BTreeMap::new(),
             slave_wait_deadline: None,
-            compared: BTreeSet::new(),
-            leading: None,
-            done: BTreeSet::new(),
+            compared_members: BTreeSet::new(),
+            is_epoch_saved: None,
+            merged_members: BTreeSet::new(),
             current: None,
             is_query_in_flight: false,
             has_timers: false,
             has_lost_power: false,
             retry_at: Moment(i64::MIN),
-            failure: None,
-            failed: BTreeSet::new(),
+            last_failure: None,
+            failed_members: BTreeSet::new(),
             failed_last: None,
             stalls: BTreeMap::new(),
             step_downs: BTreeMap::new(),
@@ -198,7 +198,7 @@ impl PreOnline {
     /// Returns the slaves whose logs the master has compared with its own.
     #[must_use]
     pub fn compared_slaves(&self) -> &BTreeSet<BrokerId> {
-        &self.compared
+        &self.compared_members
     }
 
     /// Returns the next step. `end` is the end of the local log, and `linked` returns whether a replication link to the
@@ -307,7 +307,7 @@ impl PreOnline {
             let SlavesFile { needs_resync, source, .. } = self.awaited.slaves;
             let may_be_source = |slave: BrokerId| needs_resync && source.is_none_or(|source| source == slave);
             self.on_handshake.retain(|slave, _| {
-                reported.contains_key(slave) || !self.failed.contains(slave) || may_be_source(*slave)
+                reported.contains_key(slave) || !self.failed_members.contains(slave) || may_be_source(*slave)
             });
         }
         let mut members = self.on_handshake.clone();
@@ -335,14 +335,14 @@ impl PreOnline {
                 member = member.0,
                 "cannot fetch the part of the commit log that only a slave has; this master continues without it"
             );
-            self.compared.insert(member);
+            self.compared_members.insert(member);
         }
     }
 
     /// Records that the local log contains everything in this member's log.
     fn mark_caught_up(&mut self, member: BrokerId) {
         self.choose_resync_source(member);
-        self.compared.insert(member);
+        self.compared_members.insert(member);
     }
 
     /// Makes this member the source of a pending resync, unless there is one already. Once the log holds bytes from one
@@ -375,7 +375,7 @@ impl PreOnline {
         let Some((member, stage)) = self.current else { return };
         match (result, stage) {
             (Err(reason), _) => {
-                if self.needs_source_log() && self.failure.as_ref() != Some(&reason) {
+                if self.needs_source_log() && self.last_failure.as_ref() != Some(&reason) {
                     tracing::warn!(
                         member = member.0,
                         reason,
@@ -390,7 +390,7 @@ impl PreOnline {
             (Ok(_), Stage::CompareLog | Stage::CatchUp { .. }) => {
                 self.mark_caught_up(member);
                 self.current = None;
-                self.failure = None;
+                self.last_failure = None;
             }
             (Ok(_), Stage::ExchangeHaInfo | Stage::AwaitLink { .. }) => {
                 self.current = Some((member, Stage::AwaitLink { since: now }));
@@ -407,44 +407,44 @@ impl PreOnline {
             (Ok(_), Stage::DelayOffsets) if self.has_timers => self.current = Some((member, Stage::Timers)),
             (Ok(_), Stage::DelayOffsets | Stage::Timers) => self.current = Some((member, Stage::ConsumerOffsets)),
             (Ok(_), Stage::ConsumerOffsets) => {
-                self.done.insert(member);
+                self.merged_members.insert(member);
                 self.current = None;
-                self.failure = None;
+                self.last_failure = None;
             }
         }
     }
 
     /// Records that the master's new epoch is on disk and that its log accepts messages.
     pub fn on_started_leading(&mut self) {
-        self.leading = Some(true);
+        self.is_epoch_saved = Some(true);
     }
 
     /// Returns whether [`Step::Lead`] was returned and [`PreOnline::on_started_leading`] has not been called yet.
     #[must_use]
     pub fn is_about_to_lead(&self) -> bool {
-        self.leading == Some(false)
+        self.is_epoch_saved == Some(false)
     }
 
     /// Returns whether the master leads. It has then fetched what only its slaves had, so they may connect.
     #[must_use]
     pub fn is_leading(&self) -> bool {
-        self.leading == Some(true)
+        self.is_epoch_saved == Some(true)
     }
 
     /// Returns whether this is a master that is still comparing its log with those of its slaves.
     fn is_comparing_logs(&self) -> bool {
-        self.own_id == BrokerId::MASTER && self.leading.is_none()
+        self.own_id == BrokerId::MASTER && self.is_epoch_saved.is_none()
     }
 
-    fn step_after_last_member(&mut self, now: Moment, until: Moment) -> Step {
-        if self.own_id != BrokerId::MASTER || self.leading == Some(true) {
+    fn step_after_last_member(&mut self, now: Moment, slave_wait_deadline: Moment) -> Step {
+        if self.own_id != BrokerId::MASTER || self.is_epoch_saved == Some(true) {
             return Step::Online;
         }
-        if self.leading.is_none() {
+        if self.is_epoch_saved.is_none() {
             let SlavesFile { ids, needs_resync, source } = &self.awaited.slaves;
             match source {
                 None if *needs_resync => return self.wait(None, "a slave to resync the commit log from"),
-                Some(source) if !self.compared.contains(source) => {
+                Some(source) if !self.compared_members.contains(source) => {
                     return self.wait(
                         None,
                         &format!("broker {source}, from which it has begun to resync. {CHANGE_SOURCE_HINT}"),
@@ -452,10 +452,11 @@ impl PreOnline {
                 }
                 _ => {}
             }
-            if let Some(slave) = ids.difference(&self.compared).next().filter(|_| now < until) {
-                return self.wait(Some(until), &format!("broker {slave}, a previous slave of this master"));
+            if let Some(slave) = ids.difference(&self.compared_members).next().filter(|_| now < slave_wait_deadline) {
+                return self
+                    .wait(Some(slave_wait_deadline), &format!("broker {slave}, a previous slave of this master"));
             }
-            self.leading = Some(false);
+            self.is_epoch_saved = Some(false);
             return Step::Lead;
         }
         self.wait(None, "its epoch to be saved to disk")
@@ -463,10 +464,10 @@ impl PreOnline {
 
     /// Returns the next member to contact. A master contacts every other member, and a slave only its master.
     fn next_member<'a>(&self, members: &'a Members) -> Option<(BrokerId, &'a str)> {
-        if self.leading == Some(false) {
+        if self.is_epoch_saved == Some(false) {
             return None;
         }
-        let finished = if self.is_comparing_logs() { &self.compared } else { &self.done };
+        let finished = if self.is_comparing_logs() { &self.compared_members } else { &self.merged_members };
         let mut others = members.0.iter().filter(|(id, _)| **id != self.own_id && !finished.contains(id));
         let found = match self.own_id {
             // Any slave with a log can be the resync source. Try them in turn, so that an empty or unreachable one does
@@ -482,13 +483,13 @@ impl PreOnline {
 
     fn fail(&mut self, now: Moment, reason: String) {
         self.failed_last = self.current.take().map(|(member, _)| member);
-        self.failed.extend(self.failed_last);
+        self.failed_members.extend(self.failed_last);
         self.retry_at = now.plus(RETRY_MILLIS);
-        self.failure = Some(reason);
+        self.last_failure = Some(reason);
     }
 
     fn wait(&self, until: Option<Moment>, waits_for: &str) -> Step {
-        let failure = self.failure.as_deref().map(|failure| format!(" ({failure})")).unwrap_or_default();
+        let failure = self.last_failure.as_deref().map(|failure| format!(" ({failure})")).unwrap_or_default();
         Step::Wait { until, waits_for: format!("{waits_for}{failure}") }
     }
 }

@@ -26,8 +26,8 @@ use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, Members as Known, Res
 /// - `Log 1 h1`: the query `Log` is sent to broker 1 at the address `h1`.
 /// - `10000 text`: the broker waits for `text` until 10000 ms. -1 means that there is no deadline.
 /// - `lead` and `online`: the steps of those names.
-fn check(own: i64, events: &[(Event, &str)]) {
-    let mut pre_online = PreOnline::new(BrokerId(own), AwaitedSlaves::default());
+fn check(own_id: i64, events: &[(Event, &str)]) {
+    let mut pre_online = PreOnline::new(BrokerId(own_id), AwaitedSlaves::default());
     let (mut now, mut known, mut links, mut log) = (Moment(0), None, &[][..], PhysicalOffset(100));
     for (event, expected) in events {
         match event {
@@ -179,13 +179,13 @@ fn a_master_without_a_member_group_waits_for_known_slaves_until_the_deadline() {
 #[test]
 fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     let longer = |end| Ok(Some(PhysicalOffset(end)));
-    let at = |id: i64| Some(format!("h{id}"));
+    let address = |id: i64| Some(format!("h{id}"));
 
     // Slave 1 has no log either, and replication from slave 2 keeps stalling.
     let mut pre_online = master_with_slaves_file("*\n1\n2\n");
     assert_eq!([step_at(&mut pre_online, 0, 0), step_at(&mut pre_online, 60_000, 0)], ["None", "None"]);
-    pre_online.on_handshake(BrokerId(1), at(1));
-    pre_online.on_handshake(BrokerId(2), at(2));
+    pre_online.on_handshake(BrokerId(1), address(1));
+    pre_online.on_handshake(BrokerId(2), address(2));
     assert_eq!(step_at(&mut pre_online, 60_000, 0), "Log 1");
     assert!(pre_online.needs_source_log());
     pre_online.on_response(Moment(60_000), Err("it has nothing".to_owned()));
@@ -209,12 +209,12 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     // log.
     let mut restarted = master_with_slaves_file("*\n*2\n1\n2\n");
     assert_eq!([step_at(&mut restarted, 0, 400), step_at(&mut restarted, 60_000, 400)], ["None", "None"]);
-    restarted.on_handshake(BrokerId(1), at(1));
+    restarted.on_handshake(BrokerId(1), address(1));
     assert_eq!(step_at(&mut restarted, 60_000, 400), "Log 1");
     assert!(!restarted.needs_source_log());
     restarted.on_response(Moment(60_000), Ok(None));
     assert_eq!(step_at(&mut restarted, 60_000, 400), "None");
-    restarted.on_handshake(BrokerId(2), at(2));
+    restarted.on_handshake(BrokerId(2), address(2));
     assert_eq!(step_at(&mut restarted, 60_000, 400), "Log 2");
     restarted.on_response(Moment(60_000), longer(900));
     assert_eq!([step_at(&mut restarted, 60_000, 899), step_at(&mut restarted, 60_000, 900)], ["Some(70000)", "Lead"]);

@@ -80,7 +80,7 @@ pub struct Replica {
     role_state: RoleState,
     has_had_role: bool,
     /// This replica will not lead in this epoch or any earlier one. The value is reported to the Controller.
-    spent_epoch: Term,
+    last_unusable_epoch: Term,
     suspects_log_loss: bool,
     /// The replica has promised not to lead before this time.
     promised_until: Moment,
@@ -117,7 +117,7 @@ impl Replica {
             assignment: None,
             role_state: RoleState::Waiting,
             has_had_role: false,
-            spent_epoch: Term(0),
+            last_unusable_epoch: Term(0),
             suspects_log_loss,
             confirmed: PhysicalOffset(0),
             flush_progress: (PhysicalOffset(0), now),
@@ -159,16 +159,19 @@ impl Replica {
         self.session.tick(now, heartbeat, effects);
     }
 
-    fn heartbeat(&mut self, broker_state: &BrokerState<'_>, unfit: bool) -> Heartbeat {
+    fn heartbeat(&mut self, broker_state: &BrokerState<'_>, is_disk_unhealthy: bool) -> Heartbeat {
         let (Term(epoch), is_master) = (self.term(), self.as_master().is_some());
-        self.spent_epoch =
-            self.spent_epoch.max(if is_master { Term(epoch - 1) } else { Term(epoch).max(broker_state.newest_epoch) });
+        self.last_unusable_epoch = self.last_unusable_epoch.max(if is_master {
+            Term(epoch - 1)
+        } else {
+            Term(epoch).max(broker_state.newest_epoch)
+        });
         let report = ReplicaReport {
             life: self.incarnation,
             known_epoch: epoch,
-            spent_epoch: self.spent_epoch.0,
+            spent_epoch: self.last_unusable_epoch.0,
             in_doubt: self.suspects_log_loss,
-            unfit,
+            unfit: is_disk_unhealthy,
             stopping: self.shutdown_deadline.is_some() && !is_master,
             learner: self.mode.is_learner,
         };
@@ -219,7 +222,7 @@ impl Replica {
         // Do not promise anything to a master that has been replaced. After a restart, only the epochs in the log
         // reveal that. They are ignored under a Java Controller, whose epoch numbers can differ from those in the log.
         let is_under_java = self.session.is_java() && self.assignment.is_some();
-        let newest = if is_under_java { self.term() } else { self.term().max(self.spent_epoch) };
+        let newest = if is_under_java { self.term() } else { self.term().max(self.last_unusable_epoch) };
         let promises = peer.promise && peer.master_epoch >= newest.0 && self.as_master().is_none();
         if promises {
             (self.promised_until, self.has_promised) = (self.now.plus(PROMISE_MILLIS), true);
@@ -335,7 +338,9 @@ impl Replica {
     fn accepts_election(&self, assignment: &Assignment) -> bool {
         let is_this_incarnation = match self.session.is_java() {
             true => self.assignment.is_some(),
-            false => assignment.master_incarnation == Some(self.incarnation) && assignment.epoch > self.spent_epoch,
+            false => {
+                assignment.master_incarnation == Some(self.incarnation) && assignment.epoch > self.last_unusable_epoch
+            }
         };
         is_this_incarnation && self.shutdown_deadline.is_none()
     }
@@ -373,7 +378,7 @@ impl Replica {
     /// Records that the store was promoted, and that this master writes the log from `start` on.
     pub(super) fn on_log_promoted(&mut self, start: PhysicalOffset) {
         if let RoleState::Master(master) = &mut self.role_state {
-            (master.phase, master.start) = (Phase::SavingEpoch(self.now), start);
+            (master.phase, master.epoch_start) = (Phase::SavingEpoch(self.now), start);
         }
     }
 

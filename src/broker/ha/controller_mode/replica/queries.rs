@@ -55,7 +55,7 @@ impl Replica {
     /// Returns whether this replica leads and `dispatched` covers everything that earlier masters may have made visible
     /// to consumers.
     pub(in crate::broker) fn has_dispatched_earlier_epochs(&self, dispatched: PhysicalOffset) -> bool {
-        self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.start)
+        self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.epoch_start)
     }
 
     pub(in crate::broker) fn is_ready_for_promotion(&self) -> bool {

@@ -22,11 +22,12 @@ impl Core {
             return;
         }
         if self.ha.knows_max_offsets(&self.turn) {
-            for DeferredQuery { to, client, command, .. } in self.deferred_queries.take_all() {
+            for DeferredQuery { request_id: to, client, command, .. } in self.deferred_queries.take_all() {
                 self.handle_request(now, to, &client, command, actions);
             }
         }
-        while let Some(DeferredQuery { to, .. }) = self.deferred_queries.pop_expired(self.turn.time.steady) {
+        while let Some(DeferredQuery { request_id: to, .. }) = self.deferred_queries.pop_expired(self.turn.time.steady)
+        {
             actions.push(Action::Reply { to, response: commit_unknown_error().to_response() });
         }
     }

@@ -93,10 +93,10 @@ impl Core {
                         self.metadata.uncommitted.being_deleted.insert(Arc::clone(topic), appended.end);
                     }
                 }
-                let goal = Durability { commit: true, ..Durability::default() };
-                let after = ResponseGate::Stored { durability: goal, end: appended.end };
+                let durability = Durability { commit: true, ..Durability::default() };
+                let gate = ResponseGate::Stored { durability, end: appended.end };
                 for (to, response) in responses {
-                    self.respond(to, GatedResponse { response, gate: after }, actions);
+                    self.respond(to, GatedResponse { response, gate }, actions);
                 }
             }
             Err(error) => {
@@ -188,7 +188,9 @@ impl Core {
     #[must_use]
     pub fn may_start_log_at_later_offset(&self) -> bool {
         let is_safe = |file: ConfigFile, is_dirty: bool| {
-            self.metadata.uncommitted.copied.contains(&file) && !is_dirty && !self.responses.files.is_writing(file)
+            self.metadata.uncommitted.copied.contains(&file)
+                && !is_dirty
+                && !self.responses.metadata_writes.is_writing(file)
         };
         self.ha.log.member.is_none()
             || is_safe(ConfigFile::Topics, self.metadata.topics.is_dirty())
@@ -344,9 +346,10 @@ pub(in crate::broker) fn reopen_deleted_topics(catalogue: &mut Catalogue, turn: 
 /// Recreates missing topics from their consume queues. A store that was just converted from master-slave mode may
 /// contain messages of topics that this member never synced.
 pub(super) fn recreate_topics_from_queues(catalogue: &mut Catalogue, turn: &Turn, now: Millis) {
-    let is_new = catalogue.topics.committed_position() == PhysicalOffset(0) && catalogue.topics.is_fully_committed();
-    catalogue.uncommitted.inherited_log_end = is_new.then(|| turn.view.log_range().1);
-    if !is_new {
+    let is_converted_store =
+        catalogue.topics.committed_position() == PhysicalOffset(0) && catalogue.topics.is_fully_committed();
+    catalogue.uncommitted.inherited_log_end = is_converted_store.then(|| turn.view.log_range().1);
+    if !is_converted_store {
         return;
     }
     for (topic, queues) in turn.view.topics_with_queues() {

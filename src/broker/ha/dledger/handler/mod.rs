@@ -53,7 +53,7 @@ impl Core {
     #[must_use]
     pub fn member_deadline(&self) -> Option<Moment> {
         let member = self.ha.log.member.as_ref()?;
-        let shutdown_deadline = self.ha.leaving.map_or(Moment(i64::MAX), |leaving| leaving.deadline);
+        let shutdown_deadline = self.ha.pending_shutdown.map_or(Moment(i64::MAX), |leaving| leaving.deadline);
         Some(member.next_deadline().min(offsets_deadline(&self.consumption, &self.ha)).min(shutdown_deadline))
     }
 

@@ -61,7 +61,7 @@ pub(super) fn append_changed_offsets(
     }
     let table = consumption.offsets.take_unlogged(RECORD_BYTES_TARGET);
     // A member that is shutting down cannot wait for the next interval.
-    let has_more = consumption.offsets.has_unlogged() || leadership.leaving.is_some();
+    let has_more = consumption.offsets.has_unlogged() || leadership.pending_shutdown.is_some();
     let pause = if has_more { 0 } else { RECORD_INTERVAL_MILLIS };
     leadership.next_offsets_record_at = turn.time.steady.plus(pause);
     let body = json::to_java(&table_to_file(&table));
@@ -134,15 +134,15 @@ pub(super) fn init_offsets_position(consumption: &mut Consumption, end: Physical
 mod tests {
     use super::*;
     use crate::broker::engine::core::Core;
-    use crate::broker::testing::Bench;
+    use crate::broker::testing::TestBroker;
     use crate::protocol::ids::Now;
     use crate::quorum::testing::single_voter_leader;
 
     #[test]
     fn stopping_leader_appends_offsets_without_delay() {
-        let mut bench = Bench::new();
-        (bench.machine.core.ha.log, _) = single_voter_leader(bench.now.steady);
-        bench.machine.core.consumption.offsets.set_change_logging(true);
+        let mut broker = TestBroker::new();
+        (broker.machine.core.ha.log, _) = single_voter_leader(broker.now.steady);
+        broker.machine.core.consumption.offsets.set_change_logging(true);
         let mut offset = 0;
         let mut is_logged = |core: &mut Core, now: Now| {
             offset += 1;
@@ -158,7 +158,7 @@ mod tests {
             append_changed_offsets(&mut core.consumption, &mut core.ha, &core.turn, now.wall, &mut actions);
             matches!(actions[..], [Action::Append { then: AfterAppend::Offsets { .. }, .. }])
         };
-        let (core, now) = (&mut bench.machine.core, bench.now);
+        let (core, now) = (&mut broker.machine.core, broker.now);
         assert_eq!([0, 10, RECORD_INTERVAL_MILLIS].map(|after| is_logged(core, now.plus(after))), [true, false, true]);
         let now = now.plus(RECORD_INTERVAL_MILLIS + 10);
         core.begin_ha_shutdown(now);

@@ -26,7 +26,7 @@ impl Core {
         self.ha.links.shutdown_deadline = Some(self.turn.time.steady.plus(SLAVE_CATCH_UP_TIMEOUT_MILLIS));
         if let Some(member) = &self.ha.log.member {
             let until = self.turn.time.steady.plus(MEMBER_SHUTDOWN_TIMEOUT_MILLIS);
-            self.ha.leaving = Some(PendingShutdown { leader: member.raft().leader(), deadline: until });
+            self.ha.pending_shutdown = Some(PendingShutdown { leader: member.raft().leader(), deadline: until });
             // Append the last consumer offsets at once.
             self.ha.next_offsets_record_at = self.turn.time.steady;
         }
@@ -36,14 +36,17 @@ impl Core {
     #[must_use]
     pub fn may_stop(&self) -> bool {
         let Some(member) = &self.ha.log.member else { return self.ha.is_done_waiting_for_slaves(&self.turn) };
-        let Some(leaving) = self.ha.leaving else { return true };
+        let Some(shutdown) = self.ha.pending_shutdown else { return true };
         let now = self.turn.time.steady;
         let (leader, end) = (member.raft().leader(), self.turn.view.log_range().1);
         let is_replicated = || {
             let is_committed = !self.consumption.offsets.has_unlogged() && member.raft().committed() >= end;
             is_committed && !member.raft().has_lagging_follower(now, end)
         };
-        now >= leaving.deadline || leader.is_none() || leader != leaving.leader || member.is_leader() && is_replicated()
+        now >= shutdown.deadline
+            || leader.is_none()
+            || leader != shutdown.leader
+            || member.is_leader() && is_replicated()
     }
 }
 

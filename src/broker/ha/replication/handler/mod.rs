@@ -43,7 +43,7 @@ impl Core {
                 self.ha.on_slave_handshake(&self.turn, slave, address, end);
                 self.ha.record_handshake(&self.turn, slave, end);
             }
-            LinkEvent::Opened { session, info, traffic } => {
+            LinkEvent::FollowerOpened { session, info, traffic } => {
                 self.ha.on_follower_connected(&self.turn, info.replica);
                 self.ha.links.traffic.insert(session, traffic);
                 let (replica, term) = (info.replica, info.term);
@@ -58,11 +58,11 @@ impl Core {
                 self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
                 self.on_follower_ack(now, session, actions);
             }
-            LinkEvent::Closed { session } => self.ha.links.on_closed(session, &mut self.ha.log.progress),
+            LinkEvent::FollowerClosed { session } => self.ha.links.on_closed(session, &mut self.ha.log.progress),
             // The link belongs to a past term and has already been told to close.
-            LinkEvent::Following { leader_info, .. }
+            LinkEvent::LeaderConnected { leader_info, .. }
                 if !self.ha.is_following_in(leader_info.map(|leader_info| leader_info.term)) => {}
-            LinkEvent::Following { leader, dialect, leader_info } => {
+            LinkEvent::LeaderConnected { leader, dialect, leader_info } => {
                 self.ha.on_following(&self.turn, now, leader, dialect);
                 if let (Some(leader_info), Some(member)) = (leader_info, &self.ha.log.member) {
                     let (term, leader) = (leader_info.term, member.raft().leader());
@@ -75,7 +75,7 @@ impl Core {
                 }
             }
             // Reconnection is retried many times, so log above debug level only when an established link is lost.
-            LinkEvent::Disconnected { leader, reason, leader_changed } => match self.ha.links.following.take() {
+            LinkEvent::LeaderDisconnected { leader, reason, leader_changed } => match self.ha.links.following.take() {
                 Some(_) if leader_changed || self.ha.links.shutdown_deadline.is_some() => {
                     tracing::info!(broker = %self.turn.identity, leader, reason, "stopped replicating from the leader");
                 }
@@ -126,7 +126,7 @@ impl Core {
             && !self.ha.is_fenced(&self.turn)
             && self.store_failure.is_none()
             && self.turn.view.has_disk_space()
-            && self.ha.durability_goal(&self.turn, true).is_ok()
+            && self.ha.required_durability(&self.turn, true).is_ok()
     }
 
     /// Returns whether this broker fulfills its role. A master or leader must accept messages, a DLedger follower must
@@ -238,7 +238,7 @@ impl Leadership {
     /// Returns the state of the log that replication links need. `rejected_frames` is the number of frames from a
     /// leader that the store rejected.
     #[must_use]
-    pub fn log_state(&self, turn: &Turn, store: &Store, refused: u64) -> LogState {
+    pub fn log_state(&self, turn: &Turn, store: &Store, rejected_frames: u64) -> LogState {
         let end = store.written();
         let durable = match turn.flush_disk_type() {
             FlushDiskType::Sync => store.flushed(),
@@ -251,7 +251,7 @@ impl Leadership {
             segment_bytes: turn.view.segment_bytes(),
             epochs: Arc::clone(self.log.epoch_log.epochs()),
             epochs_saved: self.log.epoch_log.is_saved(),
-            rejected_frames: refused,
+            rejected_frames,
             leader_contacts: self
                 .links
                 .following
@@ -269,7 +269,7 @@ impl Leadership {
     ///
     /// # Errors
     /// Fails if the message must be rejected because too few replicas are in sync.
-    pub(crate) fn durability_goal(&self, turn: &Turn, wait_store_ok: bool) -> Result<Durability, Error> {
+    pub(crate) fn required_durability(&self, turn: &Turn, wait_store_ok: bool) -> Result<Durability, Error> {
         if self.log.member.is_some() {
             return Ok(Durability { commit: true, ..Durability::default() });
         }
@@ -337,9 +337,9 @@ impl Leadership {
 impl From<ReplicationEffect> for Action {
     fn from(effect: ReplicationEffect) -> Action {
         match effect {
-            ReplicationEffect::QueryEnds(command) => Action::CallUpstream { command, then: AfterCall::QueueEnds },
-            ReplicationEffect::LearnEnds(ends) => Action::AdoptQueueEnds { ends },
-            ReplicationEffect::ForgetEnds => Action::ClearQueueEnds,
+            ReplicationEffect::QueryQueueEnds(command) => Action::CallUpstream { command, then: AfterCall::QueueEnds },
+            ReplicationEffect::AdoptQueueEnds(ends) => Action::AdoptQueueEnds { ends },
+            ReplicationEffect::ClearQueueEnds => Action::ClearQueueEnds,
         }
     }
 }

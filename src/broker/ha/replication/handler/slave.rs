@@ -314,7 +314,7 @@ fn truncate(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::testing::Bench;
+    use crate::broker::testing::TestBroker;
 
     const TRUNCATE: ReplicationRequest = ReplicationRequest::Truncate { to: PhysicalOffset(500) };
 
@@ -331,7 +331,7 @@ mod tests {
 
     #[test]
     fn a_slave_truncates_no_more_than_a_power_failure_explains() {
-        let slave = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1");
+        let slave = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1");
         let check = |request, local, expected| {
             assert_eq!(slave.machine.core.decide_replication(request, &local), expected, "{request:?} {local:?}")
         };
@@ -353,7 +353,7 @@ mod tests {
 
     #[test]
     fn a_log_starts_at_a_nonzero_offset_only_when_queue_ends_are_known() {
-        let slave = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1");
+        let slave = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1");
         let may_start_at = |at: i64, ends: Option<i64>| {
             let empty =
                 LocalLog { end: PhysicalOffset(0), queue_ends_position: ends.map(PhysicalOffset), ..local(0, None) };
@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn a_master_never_truncates() {
-        let master = Bench::new();
+        let master = TestBroker::new();
         assert!(matches!(
             master.machine.core.decide_replication(TRUNCATE, &local(0, None)),
             ReplicationDecision::Refuse(_)

@@ -19,7 +19,7 @@ impl Core {
     /// Handles a slave's `own::WATCH_TABLES` request, a long poll that completes when a metadata table changes.
     pub(crate) fn watch_tables(
         &mut self,
-        to: RequestId,
+        request_id: RequestId,
         command: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
@@ -29,8 +29,9 @@ impl Core {
         let slave_revisions =
             if header.life == self.turn.started.wall { revisions(&header) } else { Revisions::default() };
         let until = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
-        if !self.responses.slave_sync.watch(self.turn.time.steady, to, header.broker_id, slave_revisions, until) {
-            actions.push(Action::Reply { to, response: self.revisions_response() });
+        if !self.responses.slave_sync.watch(self.turn.time.steady, request_id, header.broker_id, slave_revisions, until)
+        {
+            actions.push(Action::Reply { to: request_id, response: self.revisions_response() });
         }
         Ok(())
     }

@@ -62,7 +62,7 @@ impl Core {
                 // Save an offset reset at once. After a crash, the higher offsets in the old file would make this
                 // broker skip messages as a master.
                 if self.consumption.offsets.lacks_rewinds_of(&offsets) {
-                    self.responses.files.save_offsets_now(self.turn.time.steady, &self.turn.config);
+                    self.responses.metadata_writes.save_offsets_now(self.turn.time.steady, &self.turn.config);
                 }
                 self.consumption.offsets.sync_from_master(*offsets);
             }
@@ -80,6 +80,6 @@ impl Core {
 /// than because it was deleted. That is ruled out only if an mqcontainer master already listed the topic in the same
 /// epoch.
 fn master_may_have_missed_topics(catalogue: &Catalogue, leadership: &Leadership, epoch: i64) -> bool {
-    let is_new = epoch != catalogue.topics.version().state_version;
-    leadership.replica().is_some_and(|replica| is_new || replica.replication_state().master_is_java)
+    let is_new_epoch = epoch != catalogue.topics.version().state_version;
+    leadership.replica().is_some_and(|replica| is_new_epoch || replica.replication_state().master_is_java)
 }

@@ -188,25 +188,25 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     use super::*;
-    use crate::broker::testing::Bench;
+    use crate::broker::testing::TestBroker;
     use crate::quorum::testing::elected_leader;
 
     /// Corrupts the first of two timers, at a DLedger leader if `is_dledger_leader` is set. Returns how many are
     /// delivered and whether a progress record was written. A record's body starts at byte 88.
-    fn deliver_after_corruption(in_group: bool) -> (i64, bool) {
-        let mut bench = Bench::new();
-        bench.create_topic("t");
+    fn deliver_after_corruption(is_dledger_leader: bool) -> (i64, bool) {
+        let mut broker = TestBroker::new();
+        broker.create_topic("t");
         for body in ["one", "two"] {
-            assert_eq!(bench.produce("t", 0, body, "TIMER_DELAY_SEC\u{1}1\u{2}").code, 0);
+            assert_eq!(broker.produce("t", 0, body, "TIMER_DELAY_SEC\u{1}1\u{2}").code, 0);
         }
-        bench.pass(100);
-        let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+        broker.advance_millis(100);
+        let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
         File::options().write(true).open(file).unwrap().write_all_at(b"0", 88).unwrap();
-        if in_group {
-            (bench.machine.core.ha.log, _) = elected_leader(bench.now.steady.plus(900), 3);
+        if is_dledger_leader {
+            (broker.machine.core.ha.log, _) = elected_leader(broker.now.steady.plus(900), 3);
         }
-        bench.pass(900);
-        let end = |topic| bench.machine.store.view().queue_range(topic, QueueId(0)).max.0;
+        broker.advance_millis(900);
+        let end = |topic| broker.machine.store.view().queue_range(topic, QueueId(0)).max.0;
         (end("t"), end(topic_name::TIMER_PROGRESS) > 0)
     }
 

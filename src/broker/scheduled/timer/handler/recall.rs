@@ -45,7 +45,7 @@ const TAG: &str = "_RECALL_TAG_";
 /// A validated recall request.
 #[derive(Clone, Debug)]
 pub struct Recall {
-    to: RequestId,
+    request_id: RequestId,
     handle: RecallHandle,
     client: SocketAddr,
     producer_group: String,
@@ -81,7 +81,7 @@ pub(crate) fn recall(
     let handle = validate_request(catalogue, turn, &header)?;
     let producer_group = header.producer_group.filter(|group| topic_name::has_legal_characters(group));
     let producer_group = producer_group.unwrap_or_default().to_owned();
-    Ok(Action::Scan(Arc::new(Recall { to, handle, client: client.remote, producer_group })))
+    Ok(Action::Scan(Arc::new(Recall { request_id: to, handle, client: client.remote, producer_group })))
 }
 
 /// Handles the result of the index lookup, and appends the recall unless it is a duplicate or too late.
@@ -92,9 +92,9 @@ pub(in crate::broker) fn on_lookup_done(
     actions: &mut Vec<Action>,
 ) {
     let Core { metadata: catalogue, ha: leadership, responses, schedule, turn, .. } = core;
-    let (to, key, recent) = (recall.to, recall.key(), &mut schedule.timers.recalls);
+    let (to, key, recent) = (recall.request_id, recall.key(), &mut schedule.timers.recalls);
     let goal = check_requirements(catalogue, leadership, responses, turn, request::RECALL_MESSAGE, Requirement::Write)
-        .and_then(|()| leadership.durability_goal(turn, true));
+        .and_then(|()| leadership.required_durability(turn, true));
     let rejection = match (goal, recent.get(&key)) {
         (Err(error), _) => error,
         // Repeat the lookup, because the append of the first recall may still fail.
@@ -115,7 +115,7 @@ pub(in crate::broker) fn on_lookup_done(
 
 fn respond_to_repeated_recall(core: &mut Core, recall: &Recall, actions: &mut Vec<Action>) {
     let response = recall.response(&core.turn);
-    respond_to_duplicate(core, recall.to, response, actions);
+    respond_to_duplicate(core, recall.request_id, response, actions);
 }
 
 /// Responds to a recall after its append has succeeded or failed.
@@ -134,7 +134,7 @@ pub(in crate::broker) fn on_appended(
         },
         Err(error) => error.to_response().into(),
     };
-    core.respond(recall.to, response, actions);
+    core.respond(recall.request_id, response, actions);
 }
 
 fn already_due_error() -> Error {

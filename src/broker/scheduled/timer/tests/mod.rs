@@ -12,7 +12,7 @@ use crate::broker::engine::event::Event;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::ha::member_group::Members;
 use crate::broker::scheduled::timer::handler::dequeue::on_checkpoint_response;
-use crate::broker::testing::{Bench, START, command};
+use crate::broker::testing::{START, TestBroker, command};
 use crate::config::Role;
 use crate::env::SystemDisk;
 use crate::protocol::body::timer::TimerCheckpoint;
@@ -27,22 +27,28 @@ const REVIVE: &str = "rmq_sys_REVIVE_LOG_c";
 const DAY: i64 = 86_400_000;
 
 /// Adds a timer to the slave's commit log as if it were replicated from the master.
-fn replicate_timer(slave: &mut Bench, topic: &str, delay: i64, extra_properties: &[(&str, &str)]) {
+fn replicate_timer(slave: &mut TestBroker, topic: &str, delay: i64, extra_properties: &[(&str, &str)]) {
     let slot = START.plus(delay).to_string();
     let props = [(key::REAL_TOPIC, topic), (key::REAL_QUEUE_ID, "0"), (key::TIMER_OUT_MS, &slot)];
     let props = properties::from_pairs(props.into_iter().chain(extra_properties.iter().copied()));
-    slave.copied(system_message(WHEEL_TIMER, START, slave.machine.core.turn.store_host(), props, "x".into()));
+    slave.append_as_replicated(system_message(
+        WHEEL_TIMER,
+        START,
+        slave.machine.core.turn.store_host(),
+        props,
+        "x".into(),
+    ));
 }
 
 /// Lets the slave act as master for ten seconds, and returns how many timers it forwards to other masters.
-fn act_as_master(slave: &mut Bench) -> usize {
-    slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+fn act_as_master(slave: &mut TestBroker) -> usize {
+    slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     let mut stored = 0;
     for _ in 0..10 {
-        slave.pass(1_000);
-        for action in std::mem::take(&mut slave.outside) {
+        slave.advance_millis(1_000);
+        for action in std::mem::take(&mut slave.recorded_actions) {
             if let Action::Escape { then, .. } = action {
-                slave.event(Event::Escaped { then, result: Ok(()) });
+                slave.handle_event(Event::Escaped { then, result: Ok(()) });
                 stored += 1;
             }
         }
@@ -52,38 +58,39 @@ fn act_as_master(slave: &mut Bench) -> usize {
 
 /// Reports to the slave that a Java master has delivered all timers due by `delivered_until_millis` after `START`.
 /// Returns whether that master would then adopt the slave's checkpoint.
-fn java_accepts_checkpoint(slave: &mut Bench, delivered: i64) -> bool {
-    let java = TimerCheckpoint { last_read: START.plus(delivered), master_queue_offset: 2, ..Default::default() };
+fn java_accepts_checkpoint(slave: &mut TestBroker, delivered_until_millis: i64) -> bool {
+    let java =
+        TimerCheckpoint { last_read: START.plus(delivered_until_millis), master_queue_offset: 2, ..Default::default() };
     on_checkpoint_response(&mut slave.machine.core.schedule, &command(0, &[], java.encode()));
-    (0..3).for_each(|_| slave.pass(10_000));
-    let response = slave.ask(request::GET_TIMER_CHECK_POINT, &[], "").body.to_bytes();
+    (0..3).for_each(|_| slave.advance_millis(10_000));
+    let response = slave.call(request::GET_TIMER_CHECK_POINT, &[], "").body.to_bytes();
     java.version <= TimerCheckpoint::decode(&response).unwrap().0.version
 }
 
 #[test]
 fn slave_steps_down_once_its_checkpoint_covers_all_deliveries() {
-    let mut slave = Bench::with(SLAVE);
+    let mut slave = TestBroker::with_config(SLAVE);
     [1_000, 3_000].into_iter().for_each(|delay| replicate_timer(&mut slave, "t", delay, &[]));
-    slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
-    let escapes = |slave: &mut Bench, seconds| {
-        (0..seconds).for_each(|_| slave.pass(1_000));
+    slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    let escapes = |slave: &mut TestBroker, seconds| {
+        (0..seconds).for_each(|_| slave.advance_millis(1_000));
         let then = |action| if let Action::Escape { then, .. } = action { Some(then) } else { None };
-        std::mem::take(&mut slave.outside).into_iter().filter_map(then).collect::<Vec<_>>()
+        std::mem::take(&mut slave.recorded_actions).into_iter().filter_map(then).collect::<Vec<_>>()
     };
     let then = escapes(&mut slave, 2).remove(0);
-    assert_eq!(slave.ask(own::STEP_DOWN, &[], "").code, 2, "an escape is in flight");
-    slave.jobs_run = false;
-    slave.event(Event::Escaped { then, result: Ok(()) });
-    assert_eq!(slave.ask(own::STEP_DOWN, &[], "").code, 2, "the timer wheel has not received the progress yet");
-    slave.jobs_run = true;
-    slave.pass(0);
-    assert_eq!(slave.ask(own::STEP_DOWN, &[], "").code, 0);
+    assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 2, "an escape is in flight");
+    slave.store_jobs_enabled = false;
+    slave.handle_event(Event::Escaped { then, result: Ok(()) });
+    assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 2, "the timer wheel has not received the progress yet");
+    slave.store_jobs_enabled = true;
+    slave.advance_millis(0);
+    assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 0);
     assert_eq!([9, 3].map(|seconds| escapes(&mut slave, seconds).len()), [0, 1], "the next one is left to the master");
 }
 
 #[test]
 fn java_ignores_checkpoint_of_a_replica_that_may_lack_pending_timers() {
-    let mut master = Bench::new();
+    let mut master = TestBroker::new();
     master.create_topic("t");
     let second_file = PhysicalOffset(1 << 20);
     master.produce("t", 0, "unseen", "TIMER_DELAY_SEC\u{1}2");
@@ -91,7 +98,7 @@ fn java_ignores_checkpoint_of_a_replica_that_may_lack_pending_timers() {
         master.produce("t", 1, &"x".repeat(2_000), "");
     }
     master.produce("t", 0, "seen", "TIMER_DELAY_SEC\u{1}3");
-    let (mut slave, mut at) = (Bench::with(SLAVE), second_file);
+    let (mut slave, mut at) = (TestBroker::with_config(SLAVE), second_file);
     slave.machine.store.follow_master();
     while let Some(record) = master.machine.store.view().record_at(at, ReadMode::Blocking).unwrap() {
         at = slave.machine.store.append_raw(at, record, START).unwrap();
@@ -106,7 +113,7 @@ fn java_ignores_checkpoint_of_a_replica_that_may_lack_pending_timers() {
 #[test]
 fn java_ignores_slave_checkpoint_until_it_has_delivered_the_skipped_timers() {
     for (topic, expected) in [("t", [true; 3]), (REVIVE, [false, false, true])] {
-        let mut slave = Bench::with(SLAVE);
+        let mut slave = TestBroker::with_config(SLAVE);
         replicate_timer(&mut slave, topic, 2_000, &[]);
         replicate_timer(&mut slave, "t", DAY, &[]);
         act_as_master(&mut slave);
@@ -116,14 +123,14 @@ fn java_ignores_slave_checkpoint_until_it_has_delivered_the_skipped_timers() {
 
 #[test]
 fn promoted_slave_delivers_skipped_timers_without_duplicates() {
-    let mut slave = Bench::with(SLAVE);
+    let mut slave = TestBroker::with_config(SLAVE);
     for (topic, delay) in [("t", 1_000), (REVIVE, 2_000), ("t", 2_000), ("t", 3_000), (REVIVE, 4_000), ("u", 12_000)] {
         replicate_timer(&mut slave, topic, delay, &[]);
     }
     assert_eq!(act_as_master(&mut slave), 3);
     assert!(slave.machine.store.lead());
     slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId::MASTER);
-    (0..5).for_each(|_| slave.pass(1_000));
+    (0..5).for_each(|_| slave.advance_millis(1_000));
     let view = slave.machine.store.view();
     assert_eq!([REVIVE, "t", "u"].map(|topic| view.queue_range(topic, QueueId(0)).max.0), [2, 0, 1]);
 }
@@ -131,13 +138,13 @@ fn promoted_slave_delivers_skipped_timers_without_duplicates() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the test reads a file as Java does")]
 fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
-    let mut slave = Bench::with(&format!("{SLAVE}\nmappedFileSizeTimerLog = 1024"));
+    let mut slave = TestBroker::with_config(&format!("{SLAVE}\nmappedFileSizeTimerLog = 1024"));
     for (id, rolled) in [("a", None), ("b", None), ("a", Some("1")), ("a", Some("2")), ("a", None)] {
         let extra_properties: Vec<_> =
             rolled.map(|times| ("TIMER_ROLL_TIMES", times)).into_iter().chain([("UNIQ_KEY", id)]).collect();
         replicate_timer(&mut slave, "t", DAY, &extra_properties);
     }
-    slave.pass(1_000);
+    slave.advance_millis(1_000);
     drop(slave.machine.store.stopping(slave.now).run(&SystemDisk));
     let units = std::fs::read(slave.machine.core.turn.config.store.root.join("timerlog/00000000000000000000")).unwrap();
     let is_delivered = |unit: usize| units[52 * unit + 15] == 1;

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use crate::broker::testing::messages::{bench, bodies, send, wait};
-use crate::broker::testing::{Bench, command};
+use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, send};
+use crate::broker::testing::{TestBroker, command};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::properties::key;
@@ -13,57 +13,57 @@ use crate::protocol::properties::key;
 const RECALL: &str = "recallMessageEnable = true";
 
 /// Sends a timer, and returns the request that recalls it.
-fn send_timer(bench: &mut Bench, body: &str, millis: &str) -> Command {
-    let sent = send(bench, "t", body, &[(key::TIMER_DELAY_MS, millis), (key::UNIQ_KEY, body)]);
+fn send_timer(broker: &mut TestBroker, body: &str, millis: &str) -> Command {
+    let sent = send(broker, "t", body, &[(key::TIMER_DELAY_MS, millis), (key::UNIQ_KEY, body)]);
     command(request::RECALL_MESSAGE, &[("topic", "t"), ("recallHandle", sent.ext.get("recallHandle").unwrap())], "")
 }
 
 /// Sends the requests so that the broker handles them in one batch, and returns their response codes.
-fn response_codes(bench: &mut Bench, requests: &[&Command]) -> Vec<i32> {
-    bench.send_together(&requests.iter().copied().cloned().collect::<Vec<_>>(), true);
-    bench.replies.drain(..).map(|(_, response)| response.code).collect()
+fn response_codes(broker: &mut TestBroker, requests: &[&Command]) -> Vec<i32> {
+    broker.send_together(&requests.iter().copied().cloned().collect::<Vec<_>>(), true);
+    broker.replies.drain(..).map(|(_, response)| response.code).collect()
 }
 
 #[test]
 fn a_repeated_recall_is_not_stored_or_counted_again() {
-    let mut bench = bench(RECALL);
-    let [recall, ..] = ["a", "b", "c"].map(|body| send_timer(&mut bench, body, "20000"));
-    assert_eq!(response_codes(&mut bench, &[&recall, &recall]), [0, 0]);
-    let end = bench.machine.store.written();
+    let mut broker = broker_with_topic(RECALL);
+    let [recall, ..] = ["a", "b", "c"].map(|body| send_timer(&mut broker, body, "20000"));
+    assert_eq!(response_codes(&mut broker, &[&recall, &recall]), [0, 0]);
+    let end = broker.machine.store.written();
     for restarts in [false, true] {
         if restarts {
-            bench = bench.reopen();
+            broker = broker.crash_and_reopen();
         }
-        assert_eq!(response_codes(&mut bench, &[&recall]), [0]);
-        wait(&mut bench, 3);
+        assert_eq!(response_codes(&mut broker, &[&recall]), [0]);
+        advance_seconds(&mut broker, 3);
         assert_eq!(
-            (bench.machine.store.view().timer_metrics().unwrap().all.waiting, bench.machine.store.written()),
+            (broker.machine.store.view().timer_metrics().unwrap().all.waiting, broker.machine.store.written()),
             (2, end)
         );
     }
-    wait(&mut bench, 15);
-    assert_eq!(bodies(&bench, "t"), "bc");
+    advance_seconds(&mut broker, 15);
+    assert_eq!(bodies(&broker, "t"), "bc");
 }
 
 #[test]
 fn a_recall_finds_its_timer_after_the_precision_has_changed() {
-    let mut bench = bench(&format!("{RECALL}\ntimerPrecisionMs = 100"));
-    let [recall, _] = ["a", "b"].map(|body| send_timer(&mut bench, body, "5350"));
-    Arc::make_mut(&mut bench.machine.core.turn.config).timers.precision_millis = 1_000;
-    let mut bench = bench.reopen();
-    assert_eq!(response_codes(&mut bench, &[&recall]), [0]);
-    wait(&mut bench, 8);
-    assert_eq!(bodies(&bench, "t"), "b");
+    let mut broker = broker_with_topic(&format!("{RECALL}\ntimerPrecisionMs = 100"));
+    let [recall, _] = ["a", "b"].map(|body| send_timer(&mut broker, body, "5350"));
+    Arc::make_mut(&mut broker.machine.core.turn.config).timers.precision_millis = 1_000;
+    let mut broker = broker.crash_and_reopen();
+    assert_eq!(response_codes(&mut broker, &[&recall]), [0]);
+    advance_seconds(&mut broker, 8);
+    assert_eq!(bodies(&broker, "t"), "b");
 }
 
 #[test]
 fn delivered_timer_cannot_be_recalled_after_the_clock_steps_back() {
-    let mut bench = bench(RECALL);
-    let recall = send_timer(&mut bench, "a", "3000");
-    wait(&mut bench, 4);
-    bench.now.wall = bench.now.wall.plus(-4_000);
+    let mut broker = broker_with_topic(RECALL);
+    let recall = send_timer(&mut broker, "a", "3000");
+    advance_seconds(&mut broker, 4);
+    broker.now.wall = broker.now.wall.plus(-4_000);
     assert_eq!(
-        (response_codes(&mut bench, &[&recall]), &*bodies(&bench, "t")),
+        (response_codes(&mut broker, &[&recall]), &*bodies(&broker, "t")),
         (vec![response::ILLEGAL_OPERATION], "a")
     );
 }
