@@ -1,5 +1,4 @@
-//! Baseline server ("the floor" in reports): the smallest program that does a broker's work for a send. It measures the
-//! limit of the machine.
+//! Baseline server: the smallest program that does a broker's work for a send. It measures the limit of the machine.
 //!
 //! ```text
 //! epoll -> one read per ready connection -> parse only the opaque and body of each frame
@@ -11,7 +10,7 @@
 //! own NameServer.
 //!
 //! It uses one thread. With more, each thread finds fewer frames ready, so every wake-up, write and fsync serves fewer
-//! messages (see docs/benchmarks/performance-notes.md). Group commit needs no second thread either: requests that
+//! messages (see docs/benchmarks/method.md). Group commit needs no second thread either: requests that
 //! arrive during an fsync wait in the sockets and form the next round.
 
 mod peer;

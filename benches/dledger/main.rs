@@ -4,7 +4,7 @@
 //! ```text
 //! for each round, for each deployment (alternating):
 //!     NameServer (not measured) -> three brokers, one is leader or master: idle -> fixed rate -> 16 sync producers -> saturated
-//! medians over the rounds -> docs/benchmarks/dledger.md, docs/benchmarks/bench/dledger.json, docs/benchmarks/bench/dledger.svg
+//! medians over the rounds -> report on stdout, docs/benchmarks/bench/dledger.{json,svg}
 //! ```
 //!
 //! ```text

@@ -1,20 +1,15 @@
-//! Output of the DLedger benchmark: docs/benchmarks/dledger.md, its chart and the raw results.
+//! Output of the DLedger benchmark: the Markdown report, the chart and the raw results.
 
-use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::harness::chart::{Chart, LESS_IS_BETTER, MORE_IS_BETTER};
 use crate::harness::deployment::Layout;
 use crate::harness::output::publish;
 use crate::results::{P99, Report, THROUGHPUT};
-use crate::{
-    DLEDGER_ONE_PROCESS, DLEDGER_SEPARATE_PROCESSES, JAVA_DLEDGER, MASTER_SLAVE_ONE_PROCESS,
-    MASTER_SLAVE_SEPARATE_PROCESSES,
-};
 
 const INTRODUCTION: &str = "# DLedger performance
 
-Written by `cargo bench --bench dledger`. The [raw results](bench/dledger.json) contain every run.
+Output of `cargo bench --bench dledger`. bench/dledger.json contains every run.
 
 Each round measures a DLedger group of three members, a SYNC_MASTER with two slaves (inSyncReplicas = 2), and Java
 5.5.0's DLedger group of three in its BrokerContainer. `mqcontainer bench` sends 1 KiB messages over 16 connections from
@@ -37,81 +32,29 @@ const PANELS: [(&str, &str); 9] = [
     ("16 producers: server CPU", LESS_IS_BETTER),
     ("16 producers: p99", LESS_IS_BETTER),
     (P99, LESS_IS_BETTER),
-    ("idle: memory (RSS)", LESS_IS_BETTER),
+    ("idle: memory", LESS_IS_BETTER),
     ("ready", LESS_IS_BETTER),
 ];
-
-/// Target for one metric of a DLedger group, as a multiple of the same metric of another deployment.
-struct Goal {
-    metric: &'static str,
-    group: Layout,
-    other: Layout,
-    bound: Bound,
-}
-
-enum Bound {
-    AtLeast(f64),
-    Below(f64),
-}
-
-const GOALS: [Goal; 6] = [
-    Goal { metric: THROUGHPUT, group: DLEDGER_ONE_PROCESS, other: JAVA_DLEDGER, bound: Bound::AtLeast(5.0) },
-    Goal { metric: THROUGHPUT, group: DLEDGER_SEPARATE_PROCESSES, other: JAVA_DLEDGER, bound: Bound::AtLeast(5.0) },
-    Goal {
-        metric: THROUGHPUT,
-        group: DLEDGER_ONE_PROCESS,
-        other: MASTER_SLAVE_ONE_PROCESS,
-        bound: Bound::AtLeast(0.7),
-    },
-    Goal {
-        metric: THROUGHPUT,
-        group: DLEDGER_SEPARATE_PROCESSES,
-        other: MASTER_SLAVE_SEPARATE_PROCESSES,
-        bound: Bound::AtLeast(0.7),
-    },
-    Goal { metric: P99, group: DLEDGER_ONE_PROCESS, other: JAVA_DLEDGER, bound: Bound::Below(0.25) },
-    Goal { metric: P99, group: DLEDGER_SEPARATE_PROCESSES, other: JAVA_DLEDGER, bound: Bound::Below(0.25) },
-];
-
-impl Goal {
-    /// Returns this goal's row in the goals table, or `None` if it was not measured.
-    fn row(&self, report: &Report) -> Option<String> {
-        let ratio = report.table.ratio(self.metric, self.group, self.other)?;
-        let (goal, is_reached) = match self.bound {
-            Bound::AtLeast(min) => (format!("at least {min}"), ratio >= min),
-            Bound::Below(limit) => (format!("below {limit}"), ratio < limit),
-        };
-        let status = if is_reached { "reached" } else { "missed" };
-        let (group, other) = (self.group.name(), self.other.name());
-        Some(format!("| {} | {group} | {other} | {ratio:.2} | {goal} | {status} |", self.metric))
-    }
-}
 
 /// Renders the report as Markdown.
 pub fn render(report: &Report) -> String {
     let machine = report.machine.line();
     let Report { rounds, seconds, rate, .. } = report;
-    let mut document =
-        format!("{INTRODUCTION}\n{machine}; rounds: {rounds} of {seconds} s, {rate} messages/s at the fixed rate.\n\n");
-    document += &report.table.markdown(Layout::name, None);
-    document +=
-        "\n## Goals\n\n| metric | deployment | as a multiple of | measured | goal | |\n|---|---|---|---|---|---|\n";
-    for row in GOALS.iter().filter_map(|goal| goal.row(report)) {
-        let _ = writeln!(document, "{row}");
-    }
-    document + "\n![DLedger](bench/dledger.svg)\n"
+    let table = report.table.markdown(Layout::name, None);
+    format!(
+        "{INTRODUCTION}\n{machine}; rounds: {rounds} of {seconds} s, {rate} messages/s at the fixed rate.\n\n{table}"
+    )
 }
 
-/// Writes the Markdown report, the chart and the raw results.
+/// Writes the chart and the raw results.
 pub fn write(report: &Report, out: &Path) {
-    publish(out, "dledger.md", &render(report));
     publish(out, "bench/dledger.json", &(serde_json::to_string_pretty(report).unwrap() + "\n"));
     publish(out, "bench/dledger.svg", &chart(report).svg());
 }
 
 fn chart(report: &Report) -> Chart {
     Chart {
-        title: format!("Three copies, two acknowledge: 1 KiB sends, fixed rate {}/s", report.rate),
+        title: format!("Three replicas, two acknowledge: 1 KiB sends, fixed rate {}/s", report.rate),
         legend: report.table.deployments.iter().map(|layout| layout.legend_entry()).collect(),
         panels: report.table.panels(&PANELS),
         source: report.machine.line(),

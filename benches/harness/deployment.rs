@@ -39,10 +39,10 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Kind::OneContainer => "one container",
-            Kind::Processes => "a process each",
+            Kind::Processes => "separate processes",
             Kind::JavaContainer => "Java's container",
-            Kind::JavaContainers => "Java's, one each",
-            Kind::Floor => "the floor",
+            Kind::JavaContainers => "Java, separate containers",
+            Kind::Floor => "baseline",
         }
     }
 

@@ -48,7 +48,7 @@ pub struct Settings {
     /// The load generator to use instead of this build's
     #[arg(long, value_name = "FILE")]
     generator: Option<PathBuf>,
-    /// Output directory for the report and bench/ (default: docs/benchmarks/, or a directory in target/ with --quick)
+    /// Output directory for bench/ (default: docs/benchmarks/, or a directory in target/ with --quick)
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Set by cargo bench

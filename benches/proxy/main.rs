@@ -4,7 +4,7 @@
 //! ```text
 //! start and warm up both servers; for each round and server: send -> send at a fixed rate -> receive and ack -> send by remoting
 //! a new mqcontainer for plaintext and for TLS: memory without and with idle clients
-//! medians over the rounds -> docs/benchmarks/bench/proxy.md, docs/benchmarks/bench/proxy.json, the last section of docs/benchmarks/performance.md
+//! medians over the rounds -> report on stdout, docs/benchmarks/bench/proxy.json
 //! ```
 //!
 //! ```text
@@ -36,7 +36,7 @@ use clap::Parser;
 use serde::Serialize;
 
 use harness::machine::{self, Machine};
-use harness::output::{PROXY_SECTION, format_number, publish, split_performance_doc};
+use harness::output::{format_number, publish};
 use harness::table::{MetricSpec, Table};
 use load::{Client, Measurement};
 use server::{Kind, Server};
@@ -114,9 +114,6 @@ const P99: &str = "gRPC: p99 at 1,000 sends/s";
 const LIGHT_P99: &str = "gRPC: p99 at 1,000 sends/s of a light client";
 const DIRECT: &str = "remoting to the broker: CPU of a send";
 
-/// Metrics that have a goal, each with its maximum as a fraction of Java's value.
-const GOALS: [(&str, f64); 4] = [(SEND, 0.2), (RECEIVE, 0.2), (P99, 0.25), (LIGHT_P99, 0.25)];
-
 const METRICS: &[MetricSpec<Sample, Option<f64>>] = &[
     (SEND, "us", |sample| sample.send.cpu_micros),
     (RECEIVE, "us", |sample| sample.receive.cpu_micros),
@@ -147,13 +144,8 @@ fn main() {
     println!("{document}");
     let dir = match arguments.quick || samples.is_empty() {
         true => Path::new(env!("CARGO_TARGET_TMPDIR")).join("proxy"),
-        false => {
-            let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/benchmarks");
-            publish(&docs, "performance.md", &(split_performance_doc(&docs).0 + &summary(&table(&samples))));
-            docs.join("bench")
-        }
+        false => Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/benchmarks/bench"),
     };
-    publish(&dir, "proxy.md", &document);
     publish(&dir, "proxy.json", &format!("{:#}\n", serde_json::json!({ "samples": samples, "idle": idle })));
 }
 
@@ -197,22 +189,6 @@ fn table(samples: &[Sample]) -> Table<Kind> {
     Table::new(&[Kind::Ours, Kind::Java], samples, |sample| sample.kind, METRICS)
 }
 
-fn summary(table: &Table<Kind>) -> String {
-    let grpc_overhead = |kind| format_number(table.median(SEND, kind).unwrap() - table.median(DIRECT, kind).unwrap());
-    let [native, java] = [Kind::Ours, Kind::Java].map(grpc_overhead);
-    let mut text = format!(
-        "{PROXY_SECTION}\nWritten by `cargo bench --bench proxy`: [load, machine and all results](bench/proxy.md). \
-         A send over gRPC costs the server {native} us more than one over remoting, and Java's {java} us more.\n\n\
-         | share of Java's | at most | measured | reached |\n|---|---|---|---|\n"
-    );
-    for (name, bound) in GOALS {
-        let share = table.ratio(name, Kind::Ours, Kind::Java).unwrap();
-        let reached = if share <= bound { "yes" } else { "**no**" };
-        let _ = writeln!(text, "| {name} | {bound} | {} | {reached} |", format_number(share));
-    }
-    text
-}
-
 const COMPARISON_INTRODUCTION: &str = "
 ## Comparison with Java
 
@@ -238,10 +214,12 @@ Memory is what is resident of a process with a Proxy and one broker, excluding k
 
 fn render_markdown(samples: &[Sample], idle: &[idle::Idle]) -> String {
     let (command, machine) = (machine::command("proxy"), Machine::now().line());
-    let mut text = format!("# Proxy performance\n\nWritten by `{command}`. [Raw results](proxy.json).\n{machine}.\n");
+    let mut text =
+        format!("# Proxy performance\n\nOutput of `{command}`. proxy.json contains every run.\n{machine}.\n");
     if !samples.is_empty() {
         text += COMPARISON_INTRODUCTION;
-        text += &table(samples).markdown(|kind| format!("{kind:?}"), Some((Kind::Ours, Kind::Java)));
+        let title = |kind: Kind| String::from(if kind == Kind::Ours { "mqcontainer" } else { "Java" });
+        text += &table(samples).markdown(title, Some((Kind::Ours, Kind::Java)));
     }
     text += IDLE_INTRODUCTION;
     for idle in idle {

@@ -4,7 +4,7 @@
 //! for each round, for each deployment (alternating):
 //!     NameServer (not measured) -> SYNC_MASTER + SLAVE, inSyncReplicas=2: idle -> fixed rate -> 16 sync producers -> saturated
 //!                               -> ASYNC_MASTER + SLAVE: the same fixed rate
-//! medians over the rounds -> docs/benchmarks/replication.md, docs/benchmarks/bench/replication.json, docs/benchmarks/bench/replication.svg
+//! medians over the rounds -> report on stdout, docs/benchmarks/bench/replication.{json,svg}
 //! ```
 //!
 //! ```text

@@ -1,4 +1,4 @@
-//! Output of the replication benchmark: docs/benchmarks/replication.md, its chart and the raw results.
+//! Output of the replication benchmark: the Markdown report, the chart and the raw results.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -8,12 +8,9 @@ use crate::harness::deployment::Kind;
 use crate::harness::output::publish;
 use crate::results::{Report, THROUGHPUT};
 
-/// Target throughput of a SYNC_MASTER, as a multiple of Java's.
-const THROUGHPUT_GOAL: f64 = 5.0;
-
 const INTRODUCTION: &str = "# Replication cost and lag
 
-Written by `cargo bench --bench replication`. The [raw results](bench/replication.json) contain every run.
+Output of `cargo bench --bench replication`. bench/replication.json contains every run.
 
 Each round measures a master and its slave (inSyncReplicas = 2, ASYNC_FLUSH, otherwise Java's defaults), in one
 container and in two, for mqcontainer and Java 5.5.0 (jars from Maven Central, default JVM options). `mqcontainer bench`
@@ -24,8 +21,7 @@ totals of master and slave, from /proc.
   and with one per connection.
 - *on both*: latency from when a send was due to the SYNC_MASTER's response, in an open loop at a fixed rate. The slave
   has the message before that response, so this bounds its lag at each percentile without instrumenting a server.
-- *on the master*: the same sends to an ASYNC_MASTER, which does not wait for its slave. The *difference* estimates the
-  latency that replication and its acknowledgement add. It is a difference of percentiles, not a percentile itself.
+- *on the master*: the same sends to an ASYNC_MASTER, which does not wait for its slave.
 ";
 
 /// Metrics shown in the chart.
@@ -36,9 +32,9 @@ const PANELS: [(&str, &str); 9] = [
     ("16 producers: server CPU", LESS_IS_BETTER),
     ("16 producers: p99", LESS_IS_BETTER),
     ("on both: p99", LESS_IS_BETTER),
-    ("difference: p99", LESS_IS_BETTER),
+    ("on the master: p99", LESS_IS_BETTER),
     ("fixed rate, ASYNC_MASTER: server CPU", LESS_IS_BETTER),
-    ("after load: memory (RSS)", LESS_IS_BETTER),
+    ("after load: memory", LESS_IS_BETTER),
 ];
 
 /// Renders the report as Markdown.
@@ -54,23 +50,18 @@ pub fn render(report: &Report) -> String {
     document += &report.table.markdown(|kind| kind.name().to_owned(), ratio_columns);
     for (native, java) in PAIRS {
         let Some(ratio) = report.table.ratio(THROUGHPUT, native, java) else { continue };
-        let status = if ratio >= THROUGHPUT_GOAL { "reached" } else { "missed" };
         let (native, java) = (native.name(), java.name());
-        let _ = writeln!(
-            document,
-            "\nThroughput of a saturated SYNC_MASTER, {native} against {java}: {ratio:.2} times (goal: at least \
-             {THROUGHPUT_GOAL}), {status}."
-        );
+        let _ =
+            writeln!(document, "\nThroughput of a saturated SYNC_MASTER, {native} against {java}: {ratio:.2} times.");
     }
-    document + "\n![Replication](bench/replication.svg)\n"
+    document
 }
 
 /// Each mqcontainer deployment and the Java deployment that it is compared with.
 const PAIRS: [(Kind, Kind); 2] = [(Kind::OneContainer, Kind::JavaContainer), (Kind::Processes, Kind::JavaContainers)];
 
-/// Writes the Markdown report, the chart and the raw results.
+/// Writes the chart and the raw results.
 pub fn write(report: &Report, out: &Path) {
-    publish(out, "replication.md", &render(report));
     publish(out, "bench/replication.json", &(serde_json::to_string_pretty(report).unwrap() + "\n"));
     publish(out, "bench/replication.svg", &chart(report).svg());
 }

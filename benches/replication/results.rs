@@ -42,7 +42,7 @@ pub struct Report {
 
 pub const THROUGHPUT: &str = "saturated: throughput";
 
-const METRICS: [MetricSpec<Sample, f64>; 25] = [
+const METRICS: [MetricSpec<Sample, f64>; 22] = [
     (THROUGHPUT, "messages/s", |sample| sample.saturated.messages_per_s),
     ("saturated: server CPU", "us/message", |sample| sample.saturated.cpu_us_per_message),
     ("saturated: p99", "us", |sample| sample.saturated.p99_us),
@@ -56,9 +56,6 @@ const METRICS: [MetricSpec<Sample, f64>; 25] = [
     ("on the master: p50", "us", |sample| sample.rate_async.p50_us),
     ("on the master: p99", "us", |sample| sample.rate_async.p99_us),
     ("on the master: p99.9", "us", |sample| sample.rate_async.p99_9_us),
-    ("difference: p50", "us", |sample| sample.rate.p50_us - sample.rate_async.p50_us),
-    ("difference: p99", "us", |sample| sample.rate.p99_us - sample.rate_async.p99_us),
-    ("difference: p99.9", "us", |sample| sample.rate.p99_9_us - sample.rate_async.p99_9_us),
     ("fixed rate, SYNC_MASTER: server CPU", "us/message", |sample| sample.rate.cpu_us_per_message),
     ("fixed rate, ASYNC_MASTER: server CPU", "us/message", |sample| sample.rate_async.cpu_us_per_message),
     ("idle: memory", "MiB", |sample| sample.idle.memory_mib),

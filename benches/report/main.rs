@@ -1,5 +1,5 @@
 //! Main benchmark: runs mqcontainer, Java 5.5.0's BrokerContainer and the baseline server under the same loads, and
-//! writes docs/benchmarks/performance.md.
+//! prints a Markdown report. The raw results and charts are written to docs/benchmarks/bench/.
 //!
 //! ```text
 //! rows: the scenarios            servers alternate for a few rounds; the others are suspended (SIGSTOP)
@@ -8,7 +8,7 @@
 //!    |-- neighbours              a light load next to a saturated broker
 //!    |-- restarts                startup and shutdown with many stored messages
 //!    v
-//! results: samples by row, merged into performance.json -> goals, markdown -> performance.md, charts
+//! results: samples by row, merged into performance.json -> markdown -> report on stdout, charts
 //! ```
 //!
 //! ```text
@@ -25,7 +25,6 @@
 
 #[path = "../baseline/mod.rs"]
 mod baseline;
-mod goals;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod loads;
@@ -35,7 +34,6 @@ mod neighbours;
 mod restarts;
 mod results;
 mod rows;
-mod scale;
 mod single_broker;
 
 use std::any::Any;
@@ -52,7 +50,7 @@ use harness::process::java_class_path;
 use results::{MetricValues, Results, Run};
 use rows::{HeavyLoad, Scenario};
 
-/// Measures mqcontainer, the Java container and the baseline server; writes docs/benchmarks/performance.md
+/// Measures mqcontainer, the Java container and the baseline server; prints a Markdown report
 #[derive(Parser, Clone, Debug)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -63,7 +61,7 @@ pub struct Arguments {
     /// Runs of each server for a row; medians are reported
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Measured seconds per run; rows that a goal depends on run three times as long
+    /// Measured seconds per run; headline rows run three times as long
     #[arg(long, default_value_t = 0.7)]
     seconds: f64,
     /// Seconds of warm-up load before each measurement
@@ -91,8 +89,7 @@ pub struct Arguments {
     /// The load generator to use instead of this build's
     #[arg(long, value_name = "FILE")]
     generator: Option<PathBuf>,
-    /// Output directory for performance.md and bench/ (default: docs/benchmarks/, or a directory in target/ with
-    /// --quick)
+    /// Output directory for bench/ (default: docs/benchmarks/, or a directory in target/ with --quick)
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Set by cargo bench
@@ -121,7 +118,7 @@ impl Arguments {
     }
 
     /// Returns the number of rounds for scenarios that restart the server. Java gets one round unless `--full` is set,
-    /// because a restart takes it half a minute or more and no goal depends on the result.
+    /// because a restart takes it half a minute or more.
     fn restart_rounds(&self, kind: Kind) -> usize {
         if kind == Kind::JavaContainer && !self.full { 1 } else { self.rounds }
     }

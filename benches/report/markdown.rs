@@ -1,12 +1,11 @@
-//! Rendering of docs/benchmarks/performance.md and its charts from the results.
+//! Rendering of the Markdown report and the charts from the results.
 
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::goals::{self, Bound, Goal};
 use crate::harness::chart::{BarPanel, Chart, LESS_IS_BETTER, MORE_IS_BETTER, default_legend};
 use crate::harness::deployment::Kind;
-use crate::harness::output::{format_number, publish, split_performance_doc};
+use crate::harness::output::{format_number, publish};
 use crate::results::Results;
 use crate::rows::{self, HeavyLoad, Mode, Scenario};
 
@@ -16,13 +15,12 @@ const MULTI_BROKER_KINDS: [Kind; 3] = [Kind::OneContainer, Kind::Processes, Kind
 
 const INTRODUCTION: &str = "# Performance
 
-Written by `cargo bench --bench report`, which repeats these measurements. [performance-notes.md](performance-notes.md)
-explains the results and what was tried. The [raw results](bench/performance.json) contain every run of every server,
-with p50, p99 and p99.9 of each row.
+Output of `cargo bench --bench report`. docs/benchmarks/method.md describes the method. bench/performance.json contains
+every run of every server, with p50, p99 and p99.9 of each row.
 
 `mqcontainer bench` loads three servers alternately on the same machine, while the other two are suspended with SIGSTOP:
 one mqcontainer broker, one broker in Java 5.5.0's BrokerContainer (jars from Maven Central, default JVM and broker
-options), and a baseline server, called the floor in the tables. The baseline (`benches/baseline`) only reads the same
+options), and a baseline server. The baseline (`benches/baseline`) only reads the same
 frames, writes as many bytes to one file with the same flush mode, and responds.
 
 Results are medians of the rounds, except \"failed\", which is their sum. CPU is the user and system time of the server's
@@ -34,7 +32,7 @@ warmed up with at least a million messages, until their CPU time per message is 
 saturate the machine, messages/s reflects both, and CPU per message is the better measure of the server.
 ";
 
-/// Writes the Markdown report and the charts.
+/// Prints the Markdown report and writes the charts.
 pub fn write(results: &Results, out: &Path) {
     let mut document = INTRODUCTION.to_owned();
     for (index, run) in results.runs.iter().enumerate() {
@@ -52,16 +50,12 @@ pub fn write(results: &Results, out: &Path) {
             let _ = writeln!(document, "Not measured: {failure}.");
         }
     }
-    document += &goal_table(results, out);
-    document += "\n## Charts\n\n![Server CPU of a message](bench/performance-cpu.svg)\n\n\
-             ![Latency at fixed rates](bench/performance-latency.svg)\n\n![Eight brokers](bench/performance-brokers.svg)\n";
     document += &send_section(results);
     document += &read_section(results);
     document += &multi_broker_section(results);
     document += &restart_section(results);
-    document += &split_performance_doc(out).1;
+    println!("{document}");
     let write = |name: &str, content: &str| publish(out, name, content);
-    write("performance.md", &document);
     write("bench/performance-cpu.svg", &cpu_chart(results));
     write("bench/performance-latency.svg", &latency_chart(results));
     write("bench/performance-brokers.svg", &multi_broker_chart(results));
@@ -82,30 +76,6 @@ fn table(title: &str, header: &[&str], rows: Vec<Vec<String>>) -> String {
 
 fn cell(value: Option<f64>) -> String {
     value.map_or_else(|| "-".to_owned(), format_number)
-}
-
-fn goal_table(results: &Results, out: &Path) -> String {
-    let mut text = "\n## Goals\n\n| goal | bound | measured | measured / bound | reached | the floor \
-         |\n|---|---|---|---|---|---|\n"
-        .to_owned();
-    for goal in goals::all(results, out) {
-        let Goal { text: name, unit, bound, measured, baseline } = &goal;
-        let bound = match bound {
-            Bound::AtMost(bound) => format!("at most {bound}"),
-            Bound::AtLeast(bound) => format!("at least {bound}"),
-        };
-        let measured =
-            measured.map_or_else(|| "-".to_owned(), |value| format!("{value:.3} {unit}").trim_end().to_owned());
-        let reached = match goal.is_reached() {
-            Some(true) => "yes",
-            Some(false) if goal.is_missed_by_baseline() => "no, nor does the floor",
-            Some(false) => "**no**",
-            None => "not measured",
-        };
-        let (ratio, baseline) = (cell(goal.ratio()), cell(*baseline));
-        let _ = writeln!(text, "| {name} | {bound} {unit} | {measured} | {ratio} | {reached} | {baseline} |");
-    }
-    text
 }
 
 fn send_section(results: &Results) -> String {
@@ -160,24 +130,25 @@ fn names(is_included: impl Fn(Scenario) -> bool) -> Vec<String> {
 fn cost_table(results: &Results, title: &str, names: &[String]) -> String {
     let header = [
         "row",
-        "CPU us: ours",
+        "CPU us: mqcontainer",
         "Java",
-        "floor",
-        "ours / Java",
-        "ours / floor",
-        "messages/s: ours",
+        "baseline",
+        "mqcontainer / Java",
+        "mqcontainer / baseline",
+        "messages/s: mqcontainer",
         "Java",
-        "floor",
-        "ours / Java",
-        "ours / floor",
-        "failed: ours",
+        "baseline",
+        "mqcontainer / Java",
+        "mqcontainer / baseline",
+        "failed: mqcontainer",
         "Java",
         "generator",
     ];
     let row = |name: &String| {
         let [native, java, baseline] = SEND_KINDS;
-        let cell_of = |kind, metric| cell(results.median(name, kind, metric));
-        let ratio = |metric, to| cell(results.ratio(name, metric, native, to));
+        // A failed run records zero messages/s, which is not a measurement.
+        let cell_of = |kind, metric| cell(results.median(name, kind, metric).filter(|value| *value > 0.0));
+        let ratio = |metric, to| cell(results.ratio(name, metric, native, to).filter(|value| *value > 0.0));
         let metrics = ["cpu_us", "per_s"].map(|metric| {
             let values = SEND_KINDS.map(|kind| cell_of(kind, metric));
             values.into_iter().chain([ratio(metric, java), ratio(metric, baseline)])
@@ -191,11 +162,11 @@ fn cost_table(results: &Results, title: &str, names: &[String]) -> String {
 
 fn short_name(kind: Kind) -> &'static str {
     match kind {
-        Kind::OneContainer => "ours",
-        Kind::Processes => "ours, a process each",
+        Kind::OneContainer => "mqcontainer",
+        Kind::Processes => "separate processes",
         Kind::JavaContainer => "Java",
-        Kind::JavaContainers => "Java, a container each",
-        Kind::Floor => "floor",
+        Kind::JavaContainers => "Java, separate containers",
+        Kind::Floor => "baseline",
     }
 }
 
@@ -227,9 +198,9 @@ fn multi_broker_section(results: &Results) -> String {
     let header = [
         "1 KiB, 8 connections to each broker",
         "one container",
-        "a process each",
+        "separate processes",
         "Java's container",
-        "one / each",
+        "one / separate",
         "one / Java",
     ];
     for name in names(|work| matches!(work, Scenario::Brokers { .. })) {
@@ -259,7 +230,7 @@ fn neighbour(results: &Results, heavy_load: HeavyLoad) -> String {
     let row = |kind: Kind| {
         let median_of = |metric| results.median(heavy_load.row(), kind, metric);
         let metrics = ["alone_p99_us", "beside_p99_us"].map(median_of).into_iter();
-        let metrics = metrics.chain([goals::neighbour_p99_ratio(results, heavy_load, kind)]);
+        let metrics = metrics.chain([neighbour_p99_ratio(results, heavy_load, kind)]);
         let extra_values = ["alone_p99_9_us", "beside_p99_9_us", "hog_per_s", "hog_s"].map(median_of);
         [short_name(kind).to_owned()].into_iter().chain(metrics.chain(extra_values).map(cell)).collect()
     };
@@ -267,14 +238,20 @@ fn neighbour(results: &Results, heavy_load: HeavyLoad) -> String {
     table(&title, &header, MULTI_BROKER_KINDS.map(row).into())
 }
 
+/// Returns the light load's p99 next to a saturated broker, divided by its p99 alone.
+fn neighbour_p99_ratio(results: &Results, heavy_load: HeavyLoad, kind: Kind) -> Option<f64> {
+    let median_of = |metric| results.median(heavy_load.row(), kind, metric);
+    Some(median_of("beside_p99_us")? / median_of("alone_p99_us")?)
+}
+
 fn restart_section(results: &Results) -> String {
     let header = [
         "100-byte messages",
-        "start after a stop, s: ours",
+        "start after a stop, s: mqcontainer",
         "Java",
-        "start after kill -9, s: ours",
+        "start after kill -9, s: mqcontainer",
         "Java",
-        "stop, s: ours",
+        "stop, s: mqcontainer",
         "Java",
     ];
     let row = |name: &String| {

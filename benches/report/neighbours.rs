@@ -44,7 +44,7 @@ pub fn measure(session: &mut BenchRun, heavy_loads: &[HeavyLoad]) {
     heavy_loads.sort_by_key(|heavy_load| *heavy_load != HeavyLoad::ColdReaders);
     let mut samples: BTreeMap<HeavyLoad, BTreeMap<Kind, Vec<MetricValues>>> = BTreeMap::new();
     for kind in session.kinds(&[Kind::OneContainer, Kind::Processes, Kind::JavaContainer]) {
-        // Skip cold readers on Java by default: no goal depends on them, and they require a restart of the brokers.
+        // Skip cold readers on Java by default, because they require a restart of the brokers.
         let skipped = |heavy_load: HeavyLoad| {
             kind == Kind::JavaContainer && heavy_load == HeavyLoad::ColdReaders && !session.arguments.full
         };

@@ -14,7 +14,7 @@ pub enum Scenario {
     CatchUp { bytes: u32, mixed: bool },
     /// Reading a backlog that is not in the page cache.
     Cold,
-    /// Several brokers in one process and in a process each.
+    /// Several brokers in one process and in separate processes.
     Brokers { brokers: usize },
     /// One broker saturated, its neighbour with a light load.
     Neighbour { heavy_load: HeavyLoad },
@@ -100,8 +100,8 @@ impl Scenario {
         }
     }
 
-    /// Returns whether the scenario is measured for longer because goals depend on it.
-    pub fn is_goal(self) -> bool {
+    /// Returns whether this is a headline scenario, which is measured three times as long.
+    pub fn is_headline(self) -> bool {
         match self {
             Scenario::Send { mode, bytes, connections, .. } => {
                 mode != Mode::Batch && bytes == 1024 && connections == 16

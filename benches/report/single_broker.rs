@@ -124,7 +124,7 @@ pub fn measure(session: &mut BenchRun, sync_flush: bool, rows: &[Scenario]) {
 fn sends(session: &mut BenchRun, servers: &mut AlternatingServers, work: Scenario) {
     let arguments = session.arguments.clone();
     let generator = arguments.generator();
-    let seconds = arguments.seconds * if work.is_goal() { 3.0 } else { 1.0 };
+    let seconds = arguments.seconds * if work.is_headline() { 3.0 } else { 1.0 };
     servers.alternate(session, work, |_, deployment| {
         let client = LoadRunner { generator: &generator, deployment, warmup: arguments.warmup, seconds };
         let load = match work {

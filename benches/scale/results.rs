@@ -83,12 +83,7 @@ impl Report {
         }
         for label in ["CPU of async sends", "CPU of sync sends"] {
             if let Some(ratio) = self.ratio(label) {
-                let status = if ratio <= 1.1 { "reached" } else { "missed" };
-                let _ = write!(
-                    text,
-                    "\n{label}, {} topics: {ratio:.2} of one topic (goal: at most 1.1), {status}",
-                    self.topics
-                );
+                let _ = write!(text, "\n{label}, {} topics: {ratio:.2} of one topic", self.topics);
             }
         }
         text
