@@ -20,10 +20,10 @@ async fn main() -> ExampleResult<()> {
     let added = peer.add_broker(&running.admin, &conf).await?;
     println!("ADD_BROKER {}: code {} {:?}", conf.display(), added.code, added.remark);
     println!("masters now: {:?}", peer.route(&running.namesrv, "TBW102").await?);
-    peer.send(&broker, "Added", "to a broker that came later").await?;
+    peer.send(&broker, "Added", "sent to the added broker").await?;
 
     let twice = peer.add_broker(&running.admin, &conf).await?;
-    println!("the same again: code {} {:?}", twice.code, twice.remark);
+    println!("duplicate ADD_BROKER: code {} {:?}", twice.code, twice.remark);
 
     let removed = peer.remove_broker(&running.admin, "broker-b").await?;
     println!("REMOVE_BROKER broker-b: code {}", removed.code);

@@ -33,13 +33,16 @@ fn main() -> ExampleResult<()> {
 async fn demonstrate() -> ExampleResult<()> {
     let (dir, peer) = (tempfile::tempdir()?, TestClient::new());
     let nodes = [0, 1, 2].map(|number| Node::new(dir.path(), number));
-    println!("container 0 has this file, the others differ in ports and paths:\n{}", nodes[0].configuration(&nodes));
+    println!(
+        "configuration of container 0 (the others differ in ports and paths):\n{}",
+        nodes[0].configuration(&nodes)
+    );
     let mut processes = nodes.iter().map(|node| node.start(&nodes)).collect::<ExampleResult<Vec<Process>>>()?;
     let roles = wait_until_ready(&nodes).await?;
     let old_master = roles.iter().position(|role| role.contains("is master")).ok_or("no master")?;
     let namesrv = local_address(nodes[(old_master + 1) % 3].namesrv);
     send(&peer, &namesrv, "1").await;
-    println!("SEND_OK: the whole SyncStateSet has it");
+    println!("SEND_OK: the whole SyncStateSet has the message");
 
     processes.remove(old_master).kill()?;
     let killed = Instant::now();
@@ -59,7 +62,7 @@ async fn demonstrate() -> ExampleResult<()> {
 
 /// Sends as a producer does: looks up the master at the NameServer and retries on failure.
 async fn send(peer: &TestClient, namesrv: &str, body: &str) {
-    wait_until("a master takes the message", || async {
+    wait_until("a master accepts the message", || async {
         let Some((_, master)) = peer.route(namesrv, "TBW102").await.unwrap_or_default().pop() else { return false };
         peer.send(&master, TOPIC, body).await.is_ok()
     })

@@ -47,7 +47,7 @@ async fn demonstrate() -> ExampleResult<()> {
     // A master waits for its slave only once it has learned of that slave from the NameServer, so check again that both
     // slaves have caught up.
     crossed.wait_until_caught_up(&peer).await;
-    println!("SEND_OK: broker-a and its slave have it, broker-b and its slave have it");
+    println!("SEND_OK: broker-a and broker-b replicated the messages to their slaves");
     // Topic configuration is not part of the commit log. Slaves receive it separately from their master, which takes a
     // moment.
     wait_until("the slaves know the topic", || async {
@@ -63,25 +63,25 @@ async fn demonstrate() -> ExampleResult<()> {
         masters.contains(&("broker-b".to_owned(), crossed.slave_b.clone()))
     })
     .await;
-    println!("clients find {:?}", peer.route(&crossed.namesrv, TOPIC).await?);
-    println!("consumers of broker-b go on at its slave: {:?}", peer.pull_all(&crossed.slave_b, TOPIC, 2).await?);
+    println!("route for clients: {:?}", peer.route(&crossed.namesrv, TOPIC).await?);
+    println!("consumers of broker-b continue on its slave: {:?}", peer.pull_all(&crossed.slave_b, TOPIC, 2).await?);
     wait_until("broker-a notices that its slave has disconnected", || async {
         peer.ha_status(&crossed.master_a).await.is_ok_and(|status| status.ha_connection_info.is_empty())
     })
     .await;
     // With enableAutoInSyncReplicas and only one live replica, the master requires just minInSyncReplicas
     // acknowledgements.
-    wait_until("broker-a takes messages alone", || async {
+    wait_until("broker-a accepts messages without its slave", || async {
         peer.send(&crossed.master_a, TOPIC, "3 to broker-a").await.is_ok()
     })
     .await;
-    println!("producers of broker-a go on, SEND_OK: {:?}", peer.pull_all(&crossed.master_a, TOPIC, 3).await?);
+    println!("producers of broker-a continue, SEND_OK: {:?}", peer.pull_all(&crossed.master_a, TOPIC, 3).await?);
 
     let second = start(&crossed.files[1])?;
     crossed.wait_until_caught_up(&peer).await;
     println!("container 2 is back: broker-a's slave is 0 bytes behind, broker-b's slave is 0 bytes behind");
     crossed.send_both(&peer, 4).await?;
-    println!("broker-a and broker-b after its return: code 0");
+    println!("sends to broker-a and broker-b after the restart: code 0");
     println!("broker-a's slave has {:?}", peer.pull_all(&crossed.slave_a, TOPIC, 4).await?);
     println!("broker-b's slave has {:?}", peer.pull_all(&crossed.slave_b, TOPIC, 3).await?);
     second.stop()?;

@@ -28,7 +28,7 @@ async fn main() -> ExampleResult<()> {
     for number in 1..=3 {
         peer.send(&first, TOPIC, &number.to_string()).await?;
     }
-    println!("SEND_OK: two of three members have it");
+    println!("SEND_OK: two of three members have the message");
     // `/readyz` returns 503 until the group can tolerate the loss of any one member.
     wait_until("the group can tolerate the loss of one member", || async {
         running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
@@ -40,9 +40,9 @@ async fn main() -> ExampleResult<()> {
     let response = peer.remove_broker_id(&running.admin, "broker-d", i64::try_from(member)?).await?;
     println!("REMOVE_BROKER DefaultCluster:broker-d:{member}: code {}", response.code);
     let next = leader_other_than(&running, &peer, &first).await?;
-    wait_until("the next leader takes messages", || async { peer.send(&next, TOPIC, "4").await.is_ok() }).await;
-    println!("producers go on at {next} after {} ms", removed.elapsed().as_millis());
-    println!("it has {:?}", peer.pull_all(&next, TOPIC, 4).await?);
+    wait_until("the next leader accepts messages", || async { peer.send(&next, TOPIC, "4").await.is_ok() }).await;
+    println!("producers continue on {next} after {} ms", removed.elapsed().as_millis());
+    println!("the new leader has {:?}", peer.pull_all(&next, TOPIC, 4).await?);
 
     let (_, ready) = running.http_get("/readyz").await?;
     print!("{ready}");

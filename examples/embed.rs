@@ -15,7 +15,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for broker in container.brokers() {
         println!("{} is {} at {}", broker.display_name(), broker.state.name(), broker.endpoint);
     }
-    println!("clients find it through {:?}", container.addresses().name_server);
+    println!("clients connect through {:?}", container.addresses().name_server);
     println!("stopped; not saved: {:?}", container.shutdown().await);
     Ok(())
 }

@@ -26,7 +26,7 @@ async fn main() -> ExampleResult<()> {
     let shown = String::from_utf8(shown.body.to_bytes().to_vec())?;
     for key in ["brokerName", "brokerRole", "flushDiskType", "mappedFileSizeCommitLog"] {
         let line = shown.lines().find(|line| line.starts_with(&format!("{key}="))).ok_or(key)?;
-        println!("the broker says {line}");
+        println!("the broker reports {line}");
     }
     let offset = peer.send(&broker, "FromJava", "a message").await?;
     println!("sent to queue offset {offset}, read back {:?}", peer.pull_all(&broker, "FromJava", 1).await?);

@@ -34,12 +34,12 @@ fn embed() {
 
 #[test]
 fn java_conf() {
-    assert_example_prints("java_conf", &["the broker says brokerRole=ASYNC_MASTER", "read back [\"a message\"]"]);
+    assert_example_prints("java_conf", &["the broker reports brokerRole=ASYNC_MASTER", "read back [\"a message\"]"]);
 }
 
 #[test]
 fn add_remove() {
-    assert_example_prints("add_remove", &["has already been added", "it still has [\"to a broker that came later\"]"]);
+    assert_example_prints("add_remove", &["has already been added", "it still has [\"sent to the added broker\"]"]);
 }
 
 #[test]
@@ -50,11 +50,11 @@ fn scrape() {
 #[test]
 fn crossed() {
     let expected = [
-        "SEND_OK: broker-a and its slave have it",
-        "consumers of broker-b go on at its slave: [\"1 to broker-b\", \"2 to broker-b\"]",
-        "producers of broker-a go on, SEND_OK: [\"1 to broker-a\", \"2 to broker-a\", \"3 to broker-a\"]",
+        "SEND_OK: broker-a and broker-b replicated the messages to their slaves",
+        "consumers of broker-b continue on its slave: [\"1 to broker-b\", \"2 to broker-b\"]",
+        "producers of broker-a continue, SEND_OK: [\"1 to broker-a\", \"2 to broker-a\", \"3 to broker-a\"]",
         "is back: broker-a's slave is 0 bytes behind, broker-b's slave is 0 bytes behind",
-        "broker-a and broker-b after its return: code 0",
+        "sends to broker-a and broker-b after the restart: code 0",
     ];
     assert_example_prints("crossed", &expected);
 }
@@ -70,9 +70,9 @@ fn controller() {
 #[test]
 fn dledger() {
     let expected = [
-        "SEND_OK: two of three members have it",
-        ": code 0\nproducers go on at 127.0.0.1:",
-        "it has [\"1\", \"2\", \"3\", \"4\"]",
+        "SEND_OK: two of three members have the message",
+        ": code 0\nproducers continue on 127.0.0.1:",
+        "the new leader has [\"1\", \"2\", \"3\", \"4\"]",
         "DefaultCluster_broker-d_",
     ];
     assert_example_prints("dledger", &expected);
