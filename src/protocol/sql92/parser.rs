@@ -28,7 +28,7 @@ pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
     parser.advance()?;
     let start = parser.position;
     let expression = parser.or_expression()?;
-    let condition = parser.into_condition(start, expression)?;
+    let condition = parser.require_condition(start, expression)?;
     let ignored_from = (parser.token != Token::End).then(|| text[..parser.position].chars().count());
     let mut scans = vec![0; parser.names.len()];
     let fixed_cost = condition.cost(&mut scans);
@@ -81,7 +81,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Converts the expression that starts at `position` to a condition, or fails if it cannot be one.
-    fn into_condition(&self, position: usize, expression: Expression) -> ParseResult {
+    fn require_condition(&self, position: usize, expression: Expression) -> ParseResult {
         match expression {
             Expression::Property(property) => Ok(Expression::Condition(property)),
             condition if condition.is_condition() => Ok(condition),
@@ -108,11 +108,11 @@ impl<'t> Parser<'t> {
         if self.token != operator {
             return Ok(first);
         }
-        let mut conditions = vec![self.into_condition(position, first)?];
+        let mut conditions = vec![self.require_condition(position, first)?];
         while self.accept(operator)? {
             position = self.position;
             let next = parse_operand(self)?;
-            conditions.push(self.into_condition(position, next)?);
+            conditions.push(self.require_condition(position, next)?);
         }
         Ok(join(conditions))
     }
@@ -255,7 +255,7 @@ impl<'t> Parser<'t> {
             Token::Not => {
                 let inner = self.position;
                 let operand = self.operand()?;
-                Expression::Not(Box::new(self.into_condition(inner, operand)?))
+                Expression::Not(Box::new(self.require_condition(inner, operand)?))
             }
             Token::LeftParen => {
                 let inner = self.or_expression()?;

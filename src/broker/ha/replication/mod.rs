@@ -23,13 +23,13 @@ mod tests;
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::command::Command;
 
-/// An action that the replication state asks the broker to perform.
+/// An action that the state in `queue_ends.rs` asks the broker to perform.
 #[derive(Debug)]
-pub(crate) enum ReplicationEffect {
+pub(crate) enum QueueEndsEffect {
     /// Send this query about the max offsets of queues to the broker whose commit log is replicated.
-    QueryQueueEnds(Command),
+    Query(Command),
     /// Give the store the max offsets of queues whose messages it will not receive.
-    AdoptQueueEnds(QueueEnds),
+    Adopt(QueueEnds),
     /// Make the store forget those offsets, because they belong to another commit log.
-    ClearQueueEnds,
+    Clear,
 }

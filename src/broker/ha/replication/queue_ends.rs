@@ -25,7 +25,7 @@ use crate::protocol::ids::{Moment, PhysicalOffset, QueueId};
 use crate::protocol::json;
 use crate::replication::epochs::Epochs;
 
-use super::ReplicationEffect;
+use super::QueueEndsEffect;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::effects::Effects;
 
@@ -176,19 +176,19 @@ impl QueueEndsFetcher {
         turn: &Turn,
         current: &Epochs,
         epochs: &Epochs,
-        effects: &mut dyn Effects<ReplicationEffect>,
+        effects: &mut dyn Effects<QueueEndsEffect>,
     ) {
         if turn.view.log_range().1.0 == 0 && current != epochs {
             self.is_outdated = self.is_query_in_flight;
-            effects.push(ReplicationEffect::ClearQueueEnds);
+            effects.push(QueueEndsEffect::Clear);
         }
     }
 
     /// Sends the next query to the upstream broker, if one is due.
-    pub(crate) fn query_if_due(&mut self, turn: &Turn, effects: &mut dyn Effects<ReplicationEffect>) {
+    pub(crate) fn query_if_due(&mut self, turn: &Turn, effects: &mut dyn Effects<QueueEndsEffect>) {
         if self.next_deadline().is_some_and(|at| at <= turn.time.steady) {
             self.is_query_in_flight = true;
-            effects.push(ReplicationEffect::QueryQueueEnds(self.stage.request()));
+            effects.push(QueueEndsEffect::Query(self.stage.request()));
         }
     }
 
@@ -202,7 +202,7 @@ impl QueueEndsFetcher {
         &mut self,
         turn: &Turn,
         response: Result<Command, String>,
-        effects: &mut dyn Effects<ReplicationEffect>,
+        effects: &mut dyn Effects<QueueEndsEffect>,
     ) {
         self.is_query_in_flight = false;
         let is_outdated = std::mem::take(&mut self.is_outdated);
@@ -215,7 +215,7 @@ impl QueueEndsFetcher {
                     "fetched the max offsets of queues whose messages are too old to be replicated");
                 self.is_needed = false;
                 self.next_query_at = turn.time.steady.plus(RETRY_MILLIS);
-                effects.push(ReplicationEffect::AdoptQueueEnds(ends));
+                effects.push(QueueEndsEffect::Adopt(ends));
             }
             Err(reason) => {
                 tracing::debug!(broker = %turn.identity, reason, "cannot fetch the max offsets of queues; retrying");

@@ -111,7 +111,7 @@ impl ActorHost {
                 self.respond(slot, response);
             }
             InlineRead::Empty(inbound) => {
-                if let Some(Input::Event(event)) = self.to_input(inbound) {
+                if let Some(Input::Event(event)) = self.translate_inbound(inbound) {
                     self.low_load.take_event.push_back(event);
                 }
             }

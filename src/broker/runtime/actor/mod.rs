@@ -303,7 +303,10 @@ impl Actor {
         resources.readers.take_completed_pulls(&mut self.completed_pulls);
         raft_events.drain(..).for_each(|event| self.inputs.push(Input::Event(Event::Raft(event))));
         self.completed_pulls.drain(..).for_each(|pulled| self.inputs.push(Input::Event(Event::PullCompleted(pulled))));
-        results.drain(..).filter_map(|result| self.host.to_input(result)).for_each(|input| self.inputs.push(input));
+        results
+            .drain(..)
+            .filter_map(|result| self.host.translate_inbound(result))
+            .for_each(|input| self.inputs.push(input));
         incoming.drain(..).for_each(|message| self.inputs.push(Input::Replication(message)));
         let count = requests.len();
         self.host.time_slice.record_requests(count);
@@ -436,7 +439,7 @@ impl ActorHost {
     }
 
     /// Does the actor's bookkeeping for a result and converts it into a machine input, if it has one.
-    fn to_input(&mut self, inbound: Inbound) -> Option<Input> {
+    fn translate_inbound(&mut self, inbound: Inbound) -> Option<Input> {
         match inbound {
             Inbound::Event(event) => {
                 self.jobs_in_flight -= usize::from(is_write_completion(&event));

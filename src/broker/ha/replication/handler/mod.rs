@@ -20,7 +20,7 @@ use crate::replication::progress::Replica;
 use crate::replication::sender::LogState;
 use crate::store::Store;
 
-use super::ReplicationEffect;
+use super::QueueEndsEffect;
 use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
@@ -334,12 +334,12 @@ impl Leadership {
     }
 }
 
-impl From<ReplicationEffect> for Action {
-    fn from(effect: ReplicationEffect) -> Action {
+impl From<QueueEndsEffect> for Action {
+    fn from(effect: QueueEndsEffect) -> Action {
         match effect {
-            ReplicationEffect::QueryQueueEnds(command) => Action::CallUpstream { command, then: AfterCall::QueueEnds },
-            ReplicationEffect::AdoptQueueEnds(ends) => Action::AdoptQueueEnds { ends },
-            ReplicationEffect::ClearQueueEnds => Action::ClearQueueEnds,
+            QueueEndsEffect::Query(command) => Action::CallUpstream { command, then: AfterCall::QueueEnds },
+            QueueEndsEffect::Adopt(ends) => Action::AdoptQueueEnds { ends },
+            QueueEndsEffect::Clear => Action::ClearQueueEnds,
         }
     }
 }
