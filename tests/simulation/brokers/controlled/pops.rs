@@ -13,6 +13,7 @@ const SEEDS: u64 = 4;
 
 fn run(number: u64) -> Result<Consumers, String> {
     let (mut world, seed) = World::durable_with_faults(number);
+    world.is_tracing = std::env::var("SIM_SEED").is_ok();
     let mut consumers = Consumers::new(seed, None);
     let responses = Rc::new(RefCell::new(Vec::new()));
     while world.now < RECOVERY_DEADLINE && (world.is_fault_phase() || consumers.check_done().is_err()) {
@@ -21,6 +22,7 @@ fn run(number: u64) -> Result<Consumers, String> {
             let sends = world.rng.percent(if world.is_fault_phase() { 20 } else { 2 });
             let (command, purpose) =
                 if sends { consumers.send() } else { consumers.consume(world.clock(0).wall, !world.is_fault_phase()) };
+            world.trace(|| format!("broker {master} receives {purpose:?}"));
             let responses = Rc::clone(&responses);
             world.request_broker(
                 master,
@@ -31,6 +33,7 @@ fn run(number: u64) -> Result<Consumers, String> {
         let pause = world.random_below(30);
         world.run_until(world.now + pause);
         for (purpose, response) in responses.take() {
+            world.trace(|| format!("{purpose:?} gets response {} {:?}", response.code, response.ext));
             consumers.on_response(purpose, &response, world.clock(0).wall)?;
         }
     }
@@ -40,4 +43,11 @@ fn run(number: u64) -> Result<Consumers, String> {
 #[test]
 fn pop_seeds_under_controllers() {
     run_seeds(SEEDS, run);
+}
+
+/// Regression seed in which the master times out waiting for a stopped slave and responds to an ack and to the next
+/// ordered pop. That slave then becomes master and delivers the acknowledged message again, which is allowed.
+#[test]
+fn an_ack_that_timed_out_waiting_for_a_slave_may_be_lost_in_a_failover() {
+    assert_eq!(run(100_559).err(), None);
 }

@@ -22,6 +22,10 @@ pub const TOPICS: [&str; 2] = ["popped", "ordered"];
 /// A broker's steady clock may run fast, so only this percentage of an invisible time is guaranteed.
 const GUARANTEED_INVISIBLE_PERCENT: i64 = 90;
 
+/// A master that has waited three seconds for its slaves responds without them, so a failover may undo a pop whose
+/// response took this long. The margin allows for a pop time that is ahead of the clock.
+const REPLICATION_TIMEOUT_MILLIS: i64 = 2_900;
+
 /// A bug injected between the clients and the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PopBug {
@@ -277,7 +281,11 @@ impl Consumers {
                 continue;
             }
             if topic == TOPICS[1] {
-                self.on_ordered_delivery(&handle, number, batch_offsets[0] == handle.offset);
+                // A batch begins at the first message that the broker does not count as acknowledged. The earlier acks
+                // are known to be durable only if the master did not time out waiting for its slaves.
+                let confirms_earlier_acks =
+                    batch_offsets[0] == handle.offset && now.since(handle.pop_time) < REPLICATION_TIMEOUT_MILLIS;
+                self.on_ordered_delivery(&handle, number, confirms_earlier_acks);
             }
             let message = &mut self.messages[number];
             if self.responses_are_durable && (message.is_finished || handle.pop_time < message.invisible_until) {
@@ -299,15 +307,14 @@ impl Consumers {
     }
 
     /// Records the delivery of an ordered message, which invalidates the acks of the later messages in its queue.
-    fn on_ordered_delivery(&mut self, handle: &Handle<'_>, number: usize, begins_batch: bool) {
+    fn on_ordered_delivery(&mut self, handle: &Handle<'_>, number: usize, confirms_earlier_acks: bool) {
         let queue = self.ordered_deliveries.entry(handle.queue.0).or_default();
         queue.insert(handle.offset.0, number);
         // The response that carried an earlier message may have been lost, so that message may be unknown here.
         let is_done = |offset| queue.get(&offset).is_some_and(|earlier| self.messages[*earlier].is_finished);
         let has_unacked_predecessor = !(0..handle.offset.0).all(is_done);
         let first_invalidated = if has_unacked_predecessor { handle.offset.0 } else { handle.offset.0 + 1 };
-        // A batch begins at the first message that the broker does not count as acknowledged.
-        for (_, earlier) in queue.range(..handle.offset.0).filter(|_| begins_batch) {
+        for (_, earlier) in queue.range(..handle.offset.0).filter(|_| confirms_earlier_acks) {
             self.messages[*earlier].is_finished = true;
         }
         for (_, later) in queue.range(first_invalidated..) {
