@@ -102,7 +102,13 @@ impl PopService {
                 self.reset_to_committed_keeping(queue, *keep_before, cx);
             }
             AdminChange::Reset { .. } => {}
-            AdminChange::TopicDeleted(topic) => self.drop_cursors_where(&|topic_group| topic_group.topic == *topic, cx),
+            // A new leader may dispatch a deletion that an earlier leader has applied. If a later message was popped,
+            // the replayed cursors belong to the recreated topic.
+            AdminChange::TopicDeleted { topic, record_offset: Some(deletion) }
+                if self.revive_log.has_replayed_pop_after(topic, *deletion) => {}
+            AdminChange::TopicDeleted { topic, .. } => {
+                self.drop_cursors_where(&|topic_group| topic_group.topic == *topic, cx)
+            }
             AdminChange::GroupDeleted { group, keeps_offsets: false } => {
                 self.drop_cursors_where(&|topic_group| topic_group.group == *group, cx)
             }

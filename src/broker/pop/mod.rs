@@ -111,9 +111,9 @@ impl PopState {
         self.queue_admin_change(AdminChange::Reset { queue: GroupQueue { topic_group, id }, keep_before });
     }
 
-    /// Notes that a topic was deleted.
-    pub fn on_topic_deleted(&mut self, topic: &Arc<str>) {
-        self.queue_admin_change(AdminChange::TopicDeleted(Arc::clone(topic)));
+    /// Notes that a topic was deleted. In a DLedger group, `record_offset` is the commit log offset of the deletion.
+    pub fn on_topic_deleted(&mut self, topic: &Arc<str>, record_offset: Option<PhysicalOffset>) {
+        self.queue_admin_change(AdminChange::TopicDeleted { topic: Arc::clone(topic), record_offset });
     }
 
     /// Notes that a group was deleted, with or without its offsets.
@@ -151,7 +151,7 @@ struct DeferredRequest {
 #[derive(Debug)]
 enum AdminChange {
     Reset { queue: GroupQueue, keep_before: QueueOffset },
-    TopicDeleted(Arc<str>),
+    TopicDeleted { topic: Arc<str>, record_offset: Option<PhysicalOffset> },
     GroupDeleted { group: Arc<str>, keeps_offsets: bool },
     OffsetsReplaced,
 }

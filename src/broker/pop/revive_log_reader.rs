@@ -45,6 +45,8 @@ pub(super) struct ReviveLog {
     queues: BTreeMap<QueueId, QueueProgress>,
     /// The end of the commit log when the service started. Reading begins once the log is dispatched up to this offset.
     awaited_dispatch: Option<PhysicalOffset>,
+    /// For each topic, the highest commit log offset of a message in the checkpoints of the initial replay.
+    newest_popped: BTreeMap<Arc<str>, PhysicalOffset>,
     is_reading: bool,
     not_before: Moment,
     /// Whether the committed offsets of the revive topic may be able to advance.
@@ -60,6 +62,7 @@ impl ReviveLog {
             // The commit log of a slave may end in the middle of a record, so a slave waits only for what is already
             // dispatched.
             awaited_dispatch: Some(if turn.is_slave() { turn.view.dispatched() } else { turn.view.log_range().1 }),
+            newest_popped: BTreeMap::new(),
             is_reading: false,
             not_before: Moment(0),
             needs_commit: false,
@@ -73,6 +76,11 @@ impl ReviveLog {
     /// Returns a lower bound of the offset of a record that is appended to `queue` now.
     pub fn next_offset(&self, queue: QueueId) -> QueueOffset {
         self.queues.get(&queue).map(|progress| progress.next).unwrap_or_default()
+    }
+
+    /// Returns whether the initial replay found a pop of a message of `topic` that is stored after `position`.
+    pub fn has_replayed_pop_after(&self, topic: &str, position: PhysicalOffset) -> bool {
+        self.newest_popped.get(topic).is_some_and(|newest| *newest > position)
     }
 
     pub fn on_arrival(&mut self, arrival: &Arrival) {
@@ -241,6 +249,9 @@ impl PopService {
         let key = &checkpoint.key;
         if self.is_loaded {
             self.init_cursor_from_committed(&key.queue, cx);
+        } else {
+            let newest = self.revive_log.newest_popped.entry(Arc::clone(&key.queue.topic_group.topic)).or_default();
+            *newest = checkpoint.min_physical_offset().max(*newest);
         }
         let cursor = self.leases.cursor_mut(&key.queue);
         cursor.next = cursor.next.max(next.unwrap_or_default());

@@ -29,7 +29,7 @@ use crate::protocol::headers::group_admin::{GroupRequest, QuerySubscriptionReque
 use crate::protocol::headers::topic_admin::{
     AllTopicConfigRequest, AllTopicConfigResponse, CreateTopicRequest, TopicConfigRequest, TopicRequest,
 };
-use crate::protocol::ids::Millis;
+use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::json;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
@@ -79,16 +79,21 @@ impl Core {
     /// Deletes everything that belongs to a topic except its entry in the topic table.
     pub(in crate::broker) fn purge_topic(&mut self, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
         self.consumption.offsets.remove_topic(now, &topic);
-        self.clear_topic_state(&topic, actions);
+        self.clear_topic_state(&topic, None, actions);
         actions.push(Action::DeleteTopic { topic });
     }
 
     /// Clears a topic's stats and its transaction, POP and lite state, and ends its long polls. Keeps its queues and
-    /// consumer offsets.
-    pub(in crate::broker) fn clear_topic_state(&mut self, topic: &Arc<str>, actions: &mut Vec<Action>) {
+    /// consumer offsets. In a DLedger group, `record_offset` is the commit log offset of the deletion.
+    pub(in crate::broker) fn clear_topic_state(
+        &mut self,
+        topic: &Arc<str>,
+        record_offset: Option<PhysicalOffset>,
+        actions: &mut Vec<Action>,
+    ) {
         self.stats.remove_topic(topic);
         self.transactions.reset_counts(topic);
-        self.pop.on_topic_deleted(topic);
+        self.pop.on_topic_deleted(topic, record_offset);
         self.lite.forget_topic(topic);
         for pull in self.consumption.pending_pulls.release_all(Some(topic)) {
             actions.push(Action::Reply { to: pull.to, response: not_found_response(&self.turn, &pull) });

@@ -47,3 +47,9 @@ fn pop_admin_seeds_of_a_group() {
 fn an_offset_skip_covers_messages_acknowledged_by_an_earlier_leader() {
     assert_eq!(run(8).err(), None);
 }
+
+/// A member loses its checkpoint and is elected, so it dispatches the old deletion of a recreated topic as leader.
+#[test]
+fn an_old_topic_deletion_keeps_the_in_flight_messages_of_the_recreated_topic() {
+    assert_eq!(run(100_486).err(), None);
+}

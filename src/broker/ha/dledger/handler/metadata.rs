@@ -130,7 +130,7 @@ impl Core {
             if let Some(topic) = deleted_topic {
                 tracing::info!(broker = %self.turn.identity, %topic, "topic deleted");
                 self.consumption.offsets.on_topic_deleted(now, *start, &topic);
-                self.clear_topic_state(&topic, actions);
+                self.clear_topic_state(&topic, Some(*start), actions);
             }
         }
         advance_offsets_position(&mut self.consumption, &self.turn);

@@ -37,7 +37,7 @@ impl Core {
             {
                 for topic in self.metadata.topics.adopt_from_master(table) {
                     tracing::info!(broker = %self.turn.identity, %topic, "removed a topic that the master does not have; its messages are kept");
-                    self.clear_topic_state(&topic, actions);
+                    self.clear_topic_state(&topic, None, actions);
                 }
             }
             Fetched::Topics(table) => {
