@@ -76,7 +76,9 @@ impl Core {
             time: Some(header.timestamp).filter(|time| time.0 >= 0),
         };
         if lite::handler::admin::is_bound(&self.metadata, group, topic) {
-            return lite::handler::admin::reset_offsets(search, queue.is_some(), actions);
+            lite::handler::admin::check_reset(&search, queue.is_some())?;
+            self.search_reset_offsets(search, actions);
+            return Ok(Outcome::Deferred);
         }
         match (queue, header.offset.filter(|offset| offset.0 != -1)) {
             (Some(queue), Some(offset)) => {
@@ -89,7 +91,7 @@ impl Core {
                 self.apply_offset_reset(now, &search, ResetTarget::Offsets, &[(queue, offset)], actions);
             }
             _ if search.queues.is_empty() => return Err(Error::Failed { reason: "No queues to reset.".to_owned() }),
-            _ => actions.push(Action::FindOffsets { search: Box::new(search) }),
+            _ => self.search_reset_offsets(search, actions),
         }
         Ok(Outcome::Deferred)
     }

@@ -1,13 +1,15 @@
 //! Offset queries that wait until a broker in DLedger or Controller mode knows how much of the log its group has
-//! committed. Until then, the max offsets of its queues may be too low.
+//! committed. Until then, the max offsets of its queues may be too low. Offset resets wait here too, until a DLedger
+//! leader has dispatched the messages that it has acknowledged.
 
 use std::collections::VecDeque;
 
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
+use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::protocol::command::Command;
-use crate::protocol::ids::Moment;
+use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// How long a query waits before it is rejected and the client retries. This is less than the clients' 3 s request
 /// timeout.
@@ -16,9 +18,20 @@ const WAIT_MILLIS: i64 = 2_000;
 /// The most queries that may wait.
 const WAITING_MAX: usize = 10_000;
 
-/// The waiting queries, oldest first.
+/// The waiting queries and offset resets, oldest first.
 #[derive(Debug, Default)]
-pub struct DeferredQueries(VecDeque<DeferredQuery>);
+pub struct DeferredQueries {
+    queries: VecDeque<DeferredQuery>,
+    resets: VecDeque<DeferredReset>,
+}
+
+#[derive(Debug)]
+struct DeferredReset {
+    search: OffsetSearch,
+    /// The commit offset when the request arrived. The search starts once the log is dispatched up to it.
+    committed: PhysicalOffset,
+    deadline: Moment,
+}
 
 #[derive(Debug)]
 pub(super) struct DeferredQuery {
@@ -36,11 +49,11 @@ pub(crate) fn defer_query(
     client: &Client,
     command: &mut Command,
 ) -> Result<(), Error> {
-    if deferred_queries.0.len() >= WAITING_MAX {
+    if deferred_queries.queries.len() >= WAITING_MAX {
         return Err(commit_unknown_error());
     }
     let (client, command) = (client.clone(), std::mem::take(command));
-    deferred_queries.0.push_back(DeferredQuery { request_id, client, command, received_at: turn.time.steady });
+    deferred_queries.queries.push_back(DeferredQuery { request_id, client, command, received_at: turn.time.steady });
     Ok(())
 }
 
@@ -50,22 +63,39 @@ pub(super) fn commit_unknown_error() -> Error {
 }
 
 impl DeferredQueries {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Holds the search of an offset reset until the log is dispatched up to `committed`.
+    pub(super) fn defer_reset(&mut self, search: OffsetSearch, committed: PhysicalOffset, now: Moment) {
+        self.resets.push_back(DeferredReset { search, committed, deadline: now.plus(WAIT_MILLIS) });
+    }
+
+    /// Removes the oldest reset if its search can start or it has timed out. The flag says whether it can start.
+    pub(super) fn pop_due_reset(&mut self, turn: &Turn) -> Option<(OffsetSearch, bool)> {
+        self.next_reset_deadline(turn).filter(|deadline| *deadline <= turn.time.steady)?;
+        self.resets.pop_front().map(|reset| (reset.search, turn.view.dispatched() >= reset.committed))
+    }
+
+    /// Returns when the oldest reset must be handled.
+    pub(super) fn next_reset_deadline(&self, turn: &Turn) -> Option<Moment> {
+        let oldest = self.resets.front()?;
+        Some(if turn.view.dispatched() >= oldest.committed { turn.time.steady } else { oldest.deadline })
+    }
+
+    pub(super) fn has_queries(&self) -> bool {
+        !self.queries.is_empty()
     }
 
     /// Returns when the oldest query times out.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        self.0.front().map(|oldest| oldest.received_at.plus(WAIT_MILLIS))
+        self.queries.front().map(|oldest| oldest.received_at.plus(WAIT_MILLIS))
     }
 
     /// Removes all queries, oldest first.
     pub(super) fn take_all(&mut self) -> VecDeque<DeferredQuery> {
-        std::mem::take(&mut self.0)
+        std::mem::take(&mut self.queries)
     }
 
     /// Removes the oldest query if it has timed out.
     pub(super) fn pop_expired(&mut self, now: Moment) -> Option<DeferredQuery> {
-        self.0.pop_front_if(|query| now.since(query.received_at) >= WAIT_MILLIS)
+        self.queries.pop_front_if(|query| now.since(query.received_at) >= WAIT_MILLIS)
     }
 }

@@ -12,7 +12,6 @@ use crate::broker::lite::offset_reset::ResetScan;
 use crate::broker::lite::{attributes, journal};
 use crate::broker::metadata::Catalogue;
 use crate::broker::offsets::reset_plan::OffsetSearch;
-use crate::broker::requests::Outcome;
 use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
 use crate::store::{LITE_DELETIONS, LiteDeletion};
 
@@ -21,12 +20,8 @@ pub(in crate::broker) fn is_bound(catalogue: &Catalogue, group: &str, topic: &st
     catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config) == Some(topic))
 }
 
-/// Handles INVOKE_BROKER_TO_RESET_OFFSET for a group that consumes lite topics.
-pub(in crate::broker) fn reset_offsets(
-    search: OffsetSearch,
-    has_queue_id: bool,
-    actions: &mut Vec<Action>,
-) -> Result<Outcome, Error> {
+/// Validates INVOKE_BROKER_TO_RESET_OFFSET for a group that consumes lite topics.
+pub(in crate::broker) fn check_reset(search: &OffsetSearch, has_queue_id: bool) -> Result<(), Error> {
     if has_queue_id {
         let reason = format!(
             "group {} consumes lite topics, for which a queue of the parent topic means nothing; reset it by time",
@@ -34,8 +29,12 @@ pub(in crate::broker) fn reset_offsets(
         );
         return Err(Error::InvalidParameter { reason });
     }
-    actions.push(Action::Scan(Arc::new(ResetScan(search))));
-    Ok(Outcome::Deferred)
+    Ok(())
+}
+
+/// Returns the action that starts the offset reset of a group that consumes lite topics.
+pub(in crate::broker) fn reset_scan(search: OffsetSearch) -> Action {
+    Action::Scan(Arc::new(ResetScan(search)))
 }
 
 /// Handles the lite topic part of CLONE_GROUP_OFFSET, after the offsets of ordinary queues were copied.

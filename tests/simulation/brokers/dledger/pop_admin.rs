@@ -53,3 +53,9 @@ fn an_offset_skip_covers_messages_acknowledged_by_an_earlier_leader() {
 fn an_old_topic_deletion_keeps_the_in_flight_messages_of_the_recreated_topic() {
     assert_eq!(run(100_486).err(), None);
 }
+
+/// The operator skips the backlog right after a send that is committed and acknowledged, but not dispatched yet.
+#[test]
+fn an_offset_skip_covers_messages_that_are_not_dispatched_yet() {
+    assert_eq!(run(100_580).err(), None);
+}

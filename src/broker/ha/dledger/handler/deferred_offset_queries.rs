@@ -3,22 +3,56 @@
 //! Right after startup, a member has not dispatched everything that its group has committed. Its max offsets are too
 //! low, and a new consumer group would start there. The NameServers may still list it as the leader from before the
 //! restart. Such queries therefore wait until the member has dispatched everything committed before the current term.
+//!
+//! A leader also acknowledges a send when it is committed, which may be before it is dispatched. An offset reset waits
+//! for that dispatch, because a skip would otherwise miss the message.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
+use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::ha::dledger::deferred_queries::{DeferredQueries, DeferredQuery, commit_unknown_error};
+use crate::broker::lite;
+use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::QueryConsumerOffsetRequest;
 use crate::protocol::ids::{Millis, Moment};
 use crate::protocol::requests::Requirement;
 
 impl Core {
+    /// Looks up the target offsets of a reset, as soon as all messages that are committed now are in their queues.
+    pub(in crate::broker) fn search_reset_offsets(&mut self, search: OffsetSearch, actions: &mut Vec<Action>) {
+        let committed = self.ha.log.member.as_ref().map(|member| member.raft().committed());
+        match committed.filter(|committed| self.turn.view.dispatched() < *committed) {
+            Some(committed) => self.deferred_queries.defer_reset(search, committed, self.turn.time.steady),
+            None => actions.push(self.search_action(search)),
+        }
+    }
+
+    fn search_action(&self, search: OffsetSearch) -> Action {
+        match lite::handler::admin::is_bound(&self.metadata, &search.group, &search.topic) {
+            true => lite::handler::admin::reset_scan(search),
+            false => Action::FindOffsets { search: Box::new(search) },
+        }
+    }
+
+    fn process_deferred_resets(&mut self, actions: &mut Vec<Action>) {
+        while let Some((search, is_dispatched)) = self.deferred_queries.pop_due_reset(&self.turn) {
+            actions.push(if is_dispatched && !self.turn.is_slave() {
+                self.search_action(search)
+            } else {
+                let reason = "this broker's queues are behind its log, or it no longer leads; try again".to_owned();
+                Action::Reply { to: search.to, response: Error::Busy { reason }.to_response() }
+            });
+        }
+    }
+
     /// Handles all waiting queries once the max offsets are known. Until then, rejects those that have timed out.
     pub(in crate::broker) fn process_deferred_queries(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        if self.deferred_queries.is_empty() {
+        self.process_deferred_resets(actions);
+        if !self.deferred_queries.has_queries() {
             return;
         }
         if self.ha.knows_max_offsets(&self.turn) {
@@ -75,6 +109,8 @@ pub(in crate::broker) fn deferred_queries_deadline(
     deferred_queries: &DeferredQueries,
     turn: &Turn,
 ) -> Option<Moment> {
-    let deadline = deferred_queries.next_deadline()?;
-    Some(if leadership.knows_max_offsets(turn) { Moment(0) } else { deadline })
+    let queries = deferred_queries
+        .next_deadline()
+        .map(|deadline| if leadership.knows_max_offsets(turn) { Moment(0) } else { deadline });
+    queries.into_iter().chain(deferred_queries.next_reset_deadline(turn)).min()
 }
