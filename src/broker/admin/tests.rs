@@ -270,6 +270,15 @@ fn consume_queue_entries_can_be_queried() {
 }
 
 #[test]
+fn runtime_info_of_an_empty_slave_has_no_earliest_message() {
+    let mut broker = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1");
+    let response = broker.call(GET_BROKER_RUNTIME_INFO, &[], "");
+    assert_eq!(response.code, 0, "{:?}", response.remark);
+    let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
+    assert_eq!(table.get("earliestMessageTimeStamp").map(String::as_str), Some("-1"));
+}
+
+#[test]
 fn runtime_info_has_every_key_tools_read() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");

@@ -340,6 +340,10 @@ impl View {
     /// As [`View::record_at`].
     pub fn earliest_store_time(&self, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
         let (first, written) = self.log_range();
+        // An empty replica has no commit log file yet.
+        if first == written {
+            return Ok(None);
+        }
         Ok(self.shared.log.read_up_to(first, written, 76, read_mode)?.as_deref().and_then(store_time_of))
     }
 
