@@ -15,7 +15,7 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 /// timeout.
 const WAIT_MILLIS: i64 = 2_000;
 
-/// The most queries that may wait.
+/// The most queries that may wait. The same limit applies to offset resets.
 const WAITING_MAX: usize = 10_000;
 
 /// The waiting queries and offset resets, oldest first.
@@ -63,6 +63,10 @@ pub(super) fn commit_unknown_error() -> Error {
 }
 
 impl DeferredQueries {
+    pub(super) fn is_full_of_resets(&self) -> bool {
+        self.resets.len() >= WAITING_MAX
+    }
+
     /// Holds the search of an offset reset until the log is dispatched up to `committed`.
     pub(super) fn defer_reset(&mut self, search: OffsetSearch, committed: PhysicalOffset, now: Moment) {
         self.resets.push_back(DeferredReset { search, committed, deadline: now.plus(WAIT_MILLIS) });

@@ -21,11 +21,17 @@ use crate::protocol::headers::offset::QueryConsumerOffsetRequest;
 use crate::protocol::ids::{Millis, Moment};
 use crate::protocol::requests::Requirement;
 
+fn reject_reset(search: &OffsetSearch) -> Action {
+    let reason = "this broker's queues are behind its log, or it no longer leads; try again".to_owned();
+    Action::Reply { to: search.to, response: Error::Busy { reason }.to_response() }
+}
+
 impl Core {
     /// Looks up the target offsets of a reset, as soon as all messages that are committed now are in their queues.
     pub(in crate::broker) fn search_reset_offsets(&mut self, search: OffsetSearch, actions: &mut Vec<Action>) {
         let committed = self.ha.log.member.as_ref().map(|member| member.raft().committed());
         match committed.filter(|committed| self.turn.view.dispatched() < *committed) {
+            Some(_) if self.deferred_queries.is_full_of_resets() => actions.push(reject_reset(&search)),
             Some(committed) => self.deferred_queries.defer_reset(search, committed, self.turn.time.steady),
             None => actions.push(self.search_action(search)),
         }
@@ -43,8 +49,7 @@ impl Core {
             actions.push(if is_dispatched && !self.turn.is_slave() {
                 self.search_action(search)
             } else {
-                let reason = "this broker's queues are behind its log, or it no longer leads; try again".to_owned();
-                Action::Reply { to: search.to, response: Error::Busy { reason }.to_response() }
+                reject_reset(&search)
             });
         }
     }
