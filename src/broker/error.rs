@@ -22,7 +22,7 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// The request code is unknown.
+    /// The request code is unknown. The leading space in the remark is as in the Java broker's.
     #[error(" request type {code} not supported")]
     CodeUnknown {
         /// Request code.
@@ -152,7 +152,7 @@ pub enum Error {
         /// The broker name.
         broker: String,
     },
-    /// The broker is still in its pre-online phase.
+    /// The broker is still in its pre-online phase, in which it catches up with its group before it serves clients.
     #[error(
         "service not available now: this broker joins its group and waits for {waits_for}; the client retries elsewhere"
     )]

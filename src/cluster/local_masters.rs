@@ -37,7 +37,7 @@ pub(crate) type LocalMasterTable = BTreeMap<(String, String), LocalMaster>;
 pub(crate) struct LocalMaster {
     /// The addresses and the local link through which this process reaches the master.
     upstream: Upstream,
-    /// Its advertised addresses for requests and for replication.
+    /// The master's advertised addresses: first for requests, then for replication.
     advertised: [String; 2],
     /// Whether it has finished the pre-online phase.
     is_online: bool,
@@ -111,8 +111,9 @@ impl LocalMaster {
     }
 }
 
-/// Returns the master that a slave should use. `reported` is a master newly reported by the NameServers, and `known` is
-/// the slave's current one.
+/// Returns the master that a slave should use. `reported` is a master newly reported by the NameServers, and `current`
+/// is the slave's current one. Masters, and brokers whose role is decided by elections (DLedger or a Controller), keep
+/// `current`.
 pub(crate) fn upstream(
     broker: &config::Broker,
     local_master: Option<&LocalMaster>,
@@ -130,9 +131,9 @@ pub(crate) fn upstream(
     upstream
 }
 
-/// Chooses among the sources in the module's order. A local link is kept only while it leads to a broker of this
-/// process. In acting-master mode a stopped local master is forgotten entirely: it returns through the pre-online phase
-/// and catches up from its slaves before they replicate from it again.
+/// Chooses among the sources in the order given in the module comment. A local link is kept only while it leads to a
+/// broker of this process. In acting-master mode a stopped local master is forgotten entirely: it returns through the
+/// pre-online phase and catches up from its slaves before they replicate from it again.
 fn choose(
     local_master: Option<&LocalMaster>,
     reported: Option<Upstream>,
@@ -207,7 +208,8 @@ mod tests {
         check(None, Some("told"), upstream("known"), upstream("told"));
         check(None, None, upstream("known"), upstream("known"));
         check(None, None, Upstream::default(), Upstream::default());
-        // A pre-online master is found only by slaves that already have its address.
+        // `beside` is the local master, and `told` is the one that a NameServer reported. A pre-online master is found
+        // only by slaves that already have its address.
         check(pre_online(), None, Upstream::default(), Upstream::default());
         check(pre_online(), None, upstream("known"), upstream("known"));
         check(pre_online(), Some("told"), upstream("beside"), upstream("told"));

@@ -8,6 +8,9 @@
 //! broker -------------------escape-------------> another master
 //! ```
 //!
+//! A broker's lifecycle task is the container's task that starts, supervises and stops that broker. To escape is to
+//! forward a message that an acting master may not store (Java: `EscapeBridge`).
+//!
 //! Invariants: an unresponsive NameServer or member delays no other. This module only relays information and makes no
 //! decisions for a broker. It must not know about the container's configuration file, ports and restarts, or what a
 //! broker does with the information.

@@ -1,5 +1,8 @@
 //! Construction of the [`Controller`] options from `[controller]`, a `controller.conf` or the keys in a NameServer's
 //! table.
+//!
+//! A `Document` holds the unvalidated TOML tables of a configuration file, and `Values` the validated values of one
+//! table. `member` parses a member id such as `n0` into its number.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,5 @@
-//! Configuration errors and warnings. All problems are collected, so that one run of `check` shows them all.
+//! Configuration errors and warnings. All problems are collected, so that one run of `mqcontainer check` shows them
+//! all. In this file, `place` is a location in a configuration file.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Detection of a configuration file's format and of the component that it configures.
+//! Detection of a configuration file's format and of the component that it configures. A `Section` stands for a
+//! component and its set of keys.
 
 use std::path::Path;
 

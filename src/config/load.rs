@@ -1,5 +1,8 @@
 //! Loading of a [`Config`] from `container.toml` and the files that it refers to, and of a [`Broker`] from one `.conf`
 //! file.
+//!
+//! A `Document` holds the unvalidated tables of a file, and `Values` the validated values of one table. `properties`
+//! decodes a file's bytes into text. Admin ports of 0 mean that the container opens none.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

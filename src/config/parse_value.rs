@@ -1,4 +1,5 @@
-//! Parsing of raw values, with type and range checks.
+//! Parsing of raw values, with type and range checks. A raw value is a value as written in a file, and a `Kind` is a
+//! key's type and range. `member` parses a member id such as `n0`.
 
 use std::path::PathBuf;
 

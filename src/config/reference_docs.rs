@@ -1,4 +1,5 @@
-//! Generation of docs/reference/configuration.md and docs/reference/ignored-keys.md from the key table.
+//! Generation of docs/reference/configuration.md and docs/reference/ignored-keys.md from the key table. An "idle" key
+//! is a Java key that is accepted but has no effect.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

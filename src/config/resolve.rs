@@ -1,5 +1,9 @@
-//! Merging of configuration layers into the values of one table. Later layers override earlier ones, `${...}` is
-//! substituted, unset keys get their defaults, and every problem is reported.
+//! Merging of configuration layers into the values of one table. The layers of a broker are `[defaults]`, its included
+//! file and its own table. Later layers override earlier ones, `${...}` is substituted, unset keys get their defaults,
+//! and every problem is reported.
+//!
+//! An "idle" key is a Java key that is accepted but has no effect. For a "refused" key, only Java's default value is
+//! accepted.
 
 use std::collections::BTreeMap;
 

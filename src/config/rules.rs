@@ -1,4 +1,6 @@
 //! Validation rules that involve several keys: role and id, replica counts, and exclusive use of ports and directories.
+//! A broker's "neighbours" are the other brokers in the container. `member` parses a member id such as `n0` into its
+//! number.
 
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};

@@ -5,6 +5,8 @@
 //! its `.conf` file or is unset, the change is written to that file, and other lines are preserved. A change to a key
 //! set in `container.toml` lasts until the process exits: that file belongs to the operator, and a hidden second file
 //! would silently override it.
+//!
+//! A broker's `origin` is its `.conf` file. An "idle" key is a Java key that is accepted in files but has no effect.
 
 use std::path::{Path, PathBuf};
 

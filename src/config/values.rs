@@ -1,4 +1,5 @@
-//! The values of one table after merging, each checked against its key.
+//! The values of one configuration table, such as `[container]`, after its sources are merged. Each value is checked
+//! against its key. The typed getters panic if the key is missing or of another kind, which is a programming error.
 
 use std::collections::BTreeMap;
 use std::fmt;

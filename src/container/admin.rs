@@ -45,7 +45,8 @@ enum Change {
     Update,
 }
 
-/// Handles requests on the container's ports. Clones are cheap and share their state.
+/// Handles requests on the container's ports. Clones are cheap and share their state. The supervisor is the table of
+/// the container's brokers, and the registrar registers them with the NameServers.
 #[derive(Clone)]
 pub(super) struct AdminService {
     shared: Arc<AdminState>,

@@ -39,7 +39,8 @@ impl Configuration {
         Configuration::read(Path::new("container.toml"), text.as_bytes(), &outside())
     }
 
-    /// Parses `content`, which was read from `path`, and adds the warnings that apply to running it.
+    /// Parses `content`, which was read from `path`, and adds the warnings that apply to running it. `host_env`, which
+    /// `outside()` creates, gives access to the host's files, environment variables and address.
     pub(crate) fn read(path: &Path, content: &[u8], host_env: &HostEnv) -> Result<Configuration, Errors> {
         let (config, mut warnings) = Config::load(path, content, host_env)?;
         config.warn_unregistered(&mut warnings);

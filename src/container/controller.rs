@@ -1,4 +1,7 @@
 //! The embedded Controller: its port, its status on the HTTP endpoint and its metrics.
+//!
+//! Controllers form a Raft group, and `config.me` is this one's member number. A `GroupStatus` describes a different
+//! kind of group: the replicas of one broker name. A family is all series with one metric name.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -110,7 +113,8 @@ impl Controller {
         })
     }
 
-    /// Returns a snapshot of the Controller's metrics. Request metrics are recorded separately, by `request_recorder`.
+    /// Returns a callback that adds a snapshot of the Controller's metrics to the `/metrics` response. Request metrics
+    /// are recorded separately, by `request_recorder`.
     pub(super) fn metrics_source(&self) -> Source {
         let (config, status) = (Arc::clone(&self.config), self.handle.status());
         let id = config.id_of(config.me);

@@ -33,7 +33,7 @@ pub enum StartError {
     /// The embedded Proxy did not start.
     #[error(transparent)]
     Proxy(#[from] crate::proxy::Error),
-    /// None of the configured brokers started. The value is their number.
+    /// None of the configured brokers started. The value is the number of configured brokers.
     #[error("none of the {0} brokers started")]
     NoBroker(usize),
     /// The embedded Controller did not start.

@@ -103,8 +103,8 @@ pub struct Container {
     controller: Option<(Controller, OpenPort)>,
     http: Option<Server>,
     proxy: Option<Proxy>,
-    /// The main and fast admin ports. `None` if the process was started with a broker's or a NameServer's configuration
-    /// file.
+    /// The main admin port and the fast one (`listenPort` - 2, RocketMQ's VIP channel). `None` if the process was
+    /// started with a broker's or a NameServer's configuration file.
     ports: Option<[OpenPort; 2]>,
     tasks: Tasks,
 }
@@ -116,7 +116,9 @@ struct NameServer {
 }
 
 impl Container {
-    /// Starts the container. The brokers may still be starting when this returns; see [`Container::settled`].
+    /// Starts the container. The brokers may still be starting when this returns; see [`Container::settled`]. `outside`
+    /// gives access to the host's files and environment variables, which are needed to load the configuration of a
+    /// broker that is added later.
     ///
     /// # Errors
     /// Returns [`StartError`] if the container itself cannot run; everything already started is then stopped. The

@@ -36,8 +36,8 @@ pub(crate) struct Shared {
 const NAMESRV_WARMUP_MILLIS: u64 = 10_000;
 
 impl Shared {
-    /// Returns whether the NameServers' view of other brokers can be trusted. It cannot while the only NameServer is
-    /// the embedded one and has just started.
+    /// Returns whether the NameServers' view of other brokers can be trusted. It cannot be trusted while the only
+    /// NameServer is the embedded one and has just started.
     pub(crate) fn is_namesrv_warm(&self) -> bool {
         let age = |started_at| self.env.clock.monotonic().saturating_sub(started_at);
         self.embedded_namesrv_since

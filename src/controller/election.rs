@@ -9,7 +9,12 @@
 //!
 //! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
 //! other master is elected. "Leader" means the Raft leader of the Controllers. A native replica is a mqcontainer
-//! broker, as opposed to a Java broker. `life` identifies one incarnation (one run) of a broker.
+//! broker, as opposed to a Java broker. `life` identifies one incarnation (one run) of a broker, and is `None` for a
+//! Java broker.
+//!
+//! A native replica adds a report to each heartbeat. In it, `unfit` means that the replica should not be master because
+//! its disk is full or hangs, `in_doubt` means that it may have lost acknowledged messages, and `spent_epoch` is the
+//! highest master epoch in which it will never write again.
 //!
 //! Java's `DefaultElectPolicy` ranks candidates the same way, but has no leases and treats every closed connection as a
 //! dead broker.
@@ -95,9 +100,9 @@ impl Election<'_> {
         None
     }
 
-    /// Returns the time until which the election waits for fresh heartbeats from the slaves of a killed master. While
-    /// messages are being written, older heartbeats report outdated log ends, so the replica that happened to report
-    /// last would appear to have the longest log.
+    /// Requests fresh heartbeats from the slaves of a killed master if they are needed, and returns the time until
+    /// which the election waits for them. While messages are being written, older heartbeats report outdated log ends,
+    /// so the replica that happened to report last would appear to have the longest log.
     fn await_fresh_heartbeats(&mut self, master: Master) -> Moment {
         let was_killed = self
             .liveness
@@ -152,7 +157,8 @@ impl Election<'_> {
         }
     }
 
-    /// Elects the replica that an operator has chosen. Returns false while the current master may still write.
+    /// Elects the replica that an operator has chosen, and returns true. While the current master may still write, only
+    /// requests a handover and returns false.
     pub(super) fn designate(&mut self, id: i64) -> Result<bool, Error> {
         let is_allowed =
             self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.elects_unclean;
@@ -317,7 +323,8 @@ impl Election<'_> {
     }
 }
 
-/// Returns a candidate's sort key. The candidate with the greatest key is elected.
+/// Returns a candidate's sort key. The candidate with the greatest key is elected: the one with the longest log, then
+/// the lowest priority value, then the lowest id.
 fn rank((id, heartbeat): &(i64, &Heartbeat)) -> impl Ord + use<> {
     (heartbeat.log_end, Reverse(heartbeat.priority), Reverse(*id))
 }

@@ -1,4 +1,5 @@
-//! Errors of Controller startup and of request handling.
+//! Errors of Controller startup and of request handling. In startup errors, "group" means the Raft group of the
+//! Controllers.
 
 use std::io;
 use std::path::PathBuf;
@@ -49,7 +50,8 @@ pub enum OpenError {
     },
 }
 
-/// The reason for rejecting a request. Its text becomes the remark of the response.
+/// The reason for rejecting a request. Its text becomes the remark of the response. The text of `Unsupported` copies
+/// Java's remark, including the leading space.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error(" request type {0} not supported")]

@@ -18,7 +18,7 @@ use crate::protocol::json::to_java;
 /// Maximum number of replicas per broker name, including retired ones that were never cleaned.
 pub(super) const REPLICAS_MAX: usize = 256;
 
-/// Maximum length in bytes of a name, an address or a check code.
+/// Maximum length in bytes of a name, an address or a check code (`registerCheckCode`).
 const TEXT_BYTES_MAX: usize = 300;
 
 /// Maximum lease duration, regardless of the master's heartbeat timeout.
@@ -46,7 +46,8 @@ pub(super) struct Group {
 pub(super) struct Replica {
     pub(super) id: i64,
     pub(super) address: String,
-    /// The check code that the replica sent when it applied for its id.
+    /// The check code (`registerCheckCode`) that the replica sent when it applied for its id. It distinguishes a
+    /// repeated application from that of another broker for the same id.
     pub(super) check_code: String,
 }
 

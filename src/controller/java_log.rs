@@ -1,7 +1,8 @@
-//! Replay of the log left by a Java Controller, so that brokers keep their ids and epochs continue.
+//! Replay of the log left by a Java Controller, so that brokers keep their ids and master epochs keep increasing.
 //!
-//! The log is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. Uncommitted
-//! entries are replayed too: the first election compares the logs just as Java's next election would have.
+//! The log is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. The constants
+//! below are the values of `kind` (Java: `EventType`). Uncommitted entries are replayed too, because the first Raft
+//! election among the Controllers compares their logs just as Java's next election would have.
 
 use std::io;
 use std::path::Path;

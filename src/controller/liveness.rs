@@ -139,7 +139,8 @@ impl Liveness {
         if heartbeats.len() >= REPLICAS_MAX && !heartbeats.contains_key(&id) {
             return Err(Error::TooManyReplicas);
         }
-        // These fields only grow within one incarnation, so smaller values identify an outdated heartbeat.
+        // `spent_epoch` (the highest epoch that the replica has given up) and `stopping` only grow within one
+        // incarnation (`life`, one run of the broker), so smaller values identify an outdated heartbeat.
         let progress = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
         let is_newer = |before: &Heartbeat| {
             before.reports(|old| heartbeat.reports(|new| old.life == new.life && progress(old) > progress(new)))

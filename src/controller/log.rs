@@ -37,7 +37,9 @@ struct Follower {
     in_flight: Option<(LogEnd, Moment)>,
 }
 
-/// One Controller's replica of the log.
+/// One Controller's replica of the log. `hard_state` is Raft's persistent state (term, vote and membership). `saved` is
+/// the hard state and the entry position in the state file, and `being_saved` is the same pair for the write in
+/// progress.
 #[derive(Debug)]
 pub(super) struct Log {
     /// The state as of the newest entry, which may be uncommitted. A leader modifies it and calls [`Log::append`].
@@ -133,8 +135,8 @@ impl Log {
         self.inherited_lease_start
     }
 
-    /// Returns the last time at which a majority confirmed this leader, which is the start time for a lease granted
-    /// now. Returns `None` unless this Controller is certain to be the only leader.
+    /// Returns the last time at which a majority of the Controllers acknowledged this leader's heartbeat, which is the
+    /// start time for a lease granted now. Returns `None` unless this Controller is certain to be the only leader.
     pub(super) fn confirmed_at(&self) -> Option<Moment> {
         let (me, raft) = (self.member().me(), self.member().raft());
         let last_ack = |member| match member == me {
@@ -209,7 +211,8 @@ impl Log {
         self.apply_effects();
     }
 
-    /// Returns the content to write if the state file is out of date. Only one write is in progress at a time.
+    /// Returns the content to write if the state file is out of date, and records that the write is in progress. Only
+    /// one write is in progress at a time.
     pub(super) fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         let is_saved = self.saved.0 == self.hard_state && self.saved.1 == self.newest.position;
         if is_saved || self.writing.is_some() || self.disk_error.as_ref().is_some_and(|(_, at)| self.now < *at) {
@@ -333,7 +336,8 @@ pub(super) fn initial_hard_state(config: &config::Controller) -> HardState {
     HardState { membership, suspected_log_loss: Some(SuspectedLogLoss::Unknown), ..HardState::default() }
 }
 
-/// Builds the epoch log from the newest entry. The entry contains its term, so the epoch needs no separate write.
+/// Builds the epoch log, which tells Raft in which term each part of the log was written, from the newest entry. The
+/// entry contains its term, so the epoch needs no separate write.
 fn epoch_log_for(entry: LogEnd) -> EpochLog {
     let epoch = (entry.end.0 > 0).then(|| Epoch { number: entry.epoch.0, start: PhysicalOffset(entry.end.0 - 1) });
     EpochLog::new(Epochs::new(epoch), EpochSeed::default())

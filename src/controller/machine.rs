@@ -31,8 +31,8 @@ const WAITING_MAX: usize = 4_096;
 /// Entry size at which no more replicas are accepted. It corresponds to about 10,000 groups of three.
 const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// A leader runs five turns a second. A gap this long means that its own process was paused, so missing heartbeats do
-/// not show that a master has failed.
+/// A leader runs five turns a second. A gap this long between two turns is a stall: the leader's own process was
+/// paused, so missing heartbeats do not show that a master has failed.
 const STALL_MILLIS: i64 = 1_000;
 
 /// Identifies one [`Output::Probe`].

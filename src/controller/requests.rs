@@ -102,7 +102,8 @@ impl LeaderHandler<'_> {
         if let Some(holder) = group.and_then(|group| group.replica(id)) {
             return if holder.check_code == check_code { Ok(response) } else { Err(Error::IdTaken(id)) };
         }
-        // mqcontainer brokers apply again for their existing ids if the Controllers have lost their files.
+        // A group normally starts with id 1. Other ids are allowed because mqcontainer brokers apply again for their
+        // existing ids if the Controllers have lost their files.
         let may_create_group =
             id == *REPLICA_IDS.start() || is_native || self.liveness.is_alive(broker_name, id, self.context.now);
         if !REPLICA_IDS.contains(&id) || group.is_none() && !may_create_group {
@@ -132,9 +133,9 @@ impl LeaderHandler<'_> {
         Ok(response)
     }
 
-    /// Changes the SyncStateSet. `fences` is a flag that only mqcontainer brokers send. If it is set, the new set may
-    /// equal the old one, which still advances the set's epoch and so invalidates earlier requests, and it may keep
-    /// members that are offline.
+    /// Changes the SyncStateSet. `is_native` is the request's `fences` flag, which only mqcontainer brokers send. If it
+    /// is set, the new set may keep members that are offline. It may also equal the old set: that still advances the
+    /// set's epoch, and so invalidates (fences) earlier requests.
     fn alter_sync_state_set(
         &mut self,
         request: &AlterSyncStateSetRequest<'_>,

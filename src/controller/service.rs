@@ -1,5 +1,8 @@
 //! The Controller's I/O layer: one task runs the state machine and carries out its outputs. Each run, called a turn,
 //! handles one batch of inputs.
+//!
+//! A probe is a connection attempt that checks whether a disconnected process has ended. A `PoolShare` is a quota of
+//! the thread pool for blocking disk I/O, and `owner` is the name under which tasks and connections are reported.
 
 use std::collections::BTreeMap;
 use std::io;

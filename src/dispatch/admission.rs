@@ -5,8 +5,11 @@
 //! ```text
 //! the lane's own limit       caps what one broker has in flight
 //! its share of the process   keeps brokers with hung disks from starving others (`Transport::set_lane_count`)
-//! a connection's share       keeps one client from starving the others in the lane
+//! a connection's share       keeps one client (peer) from starving the others in the lane
 //! ```
+//!
+//! An admitted request gets a `Ticket`, which is attached to its reply slot. When the request is finished, the slot
+//! passes the ticket to `Gate::leave`, which releases the capacity and records the latency.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -144,7 +147,7 @@ impl Admission {
 
     /// Admits and counts a request, or returns the remark for its rejection. An empty lane admits a request of any
     /// size, so that none is rejected forever. `peer_requests` is the number of requests in flight on its connection,
-    /// including this one. `share` is the number of bytes that one lane may currently hold.
+    /// including this one. `share` is this lane's current share of the process's memory budget, in bytes.
     fn try_admit(&self, lane: Lane, bytes: usize, peer_requests: usize, share: usize) -> Result<(), String> {
         let usage = &self.lanes[lane as usize];
         let LaneLimits { requests: requests_max, bytes: bytes_max } = usage.limits;

@@ -1,4 +1,5 @@
-//! Request dispatch: the table of the process's ports and the service that handles each one.
+//! Request dispatch: the table of the process's ports and the service that handles each one. It is unrelated to the
+//! store's dispatch of commit log records.
 //!
 //! ```text
 //!  port 10911 ─┐
@@ -8,8 +9,8 @@
 //!  port  9876 ───> admission ──────────────> NameServer
 //! ```
 //!
-//! A connection is bound to its port's service when it is accepted, so requests need no table lookup. Ports open and
-//! close at runtime as brokers are added, removed and restarted.
+//! Admission control limits the requests in flight. A connection is bound to its port's service when it is accepted, so
+//! requests need no table lookup. Ports open and close at runtime as brokers are added, removed and restarted.
 //!
 //! Invariants: a port has one owner, a failed open leaves nothing behind, and every admitted request is released. This
 //! module must not depend on how brokers work, or on any part of a request except its code.
@@ -219,7 +220,7 @@ impl Drop for OpenPort {
     }
 }
 
-/// Builds the response to an unsupported request code, with Java's remark
+/// Builds the response to an unsupported request code, with Java's remark, including its leading space
 /// (`NettyRemotingAbstract.processRequestCommand`).
 #[must_use]
 pub fn not_supported(code: i32) -> Command {

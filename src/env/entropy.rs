@@ -14,7 +14,7 @@ impl Entropy for SystemEntropy {
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn next_u64(&self) -> u64 {
         let mut bytes = [0u8; 8];
-        // The kernel fails only early in boot, before its entropy pool is ready. Fall back to a constant in that case.
+        // The kernel fails only early in boot, before its entropy pool is ready. Return 0 in that case.
         if getrandom::fill(&mut bytes).is_err() {
             return 0;
         }

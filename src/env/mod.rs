@@ -1,8 +1,8 @@
 //! The only interface to the operating system: time, disk, randomness, threads, tasks, queues and ports.
 //!
 //! ```text
-//! pure state machines  --jobs, actions-->  I/O shells  --env-->  kernel
-//!                                              ^
+//! pure state machines  --jobs, actions-->  code that does their I/O  --env-->  kernel
+//!                                                   ^
 //!                     tests/simulation/brokers replaces env, never the state machines
 //! ```
 //!

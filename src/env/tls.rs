@@ -44,6 +44,9 @@ pub enum CertificateError {
 }
 
 /// A chain of certificates with its private key.
+///
+/// It uses the `ring` provider of rustls, which rustls has deprecated because it has no post-quantum key exchange. The
+/// alternative, aws-lc, takes minutes to build.
 #[derive(Clone, Debug)]
 pub struct Certificate(Arc<ServerConfig>);
 

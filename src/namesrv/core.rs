@@ -62,7 +62,8 @@ pub struct Core {
 }
 
 impl Core {
-    /// Creates a NameServer without brokers. The broker names in `unwritable` have their write permission wiped.
+    /// Creates a NameServer without brokers. The broker names in `unwritable` are read-only, because an operator has
+    /// run `mqadmin wipeWritePerm` on them.
     #[must_use]
     pub fn new(settings: Settings, kv: KvConfig, unwritable: BTreeSet<String>, limits: Limits) -> Core {
         Core {
@@ -138,8 +139,8 @@ impl Core {
         effects.record_removal("its heartbeat timed out", removed);
     }
 
-    /// Returns the delay until the next scan: `scanNotActiveBrokerInterval`, or less if a broker expires earlier, so
-    /// that a slave can act as master as soon as its master times out. Java scans up to 5 s later.
+    /// Returns the delay until the next scan for expired brokers: `scanNotActiveBrokerInterval`, or less if a broker
+    /// expires earlier, so that a slave can act as master as soon as its master times out. Java scans up to 5 s later.
     #[must_use]
     pub fn next_scan_delay(&self, now: Duration) -> Duration {
         // A broker expires only when its timeout is exceeded, hence the extra millisecond.

@@ -55,9 +55,9 @@ pub(super) enum ConflictDecision {
 /// The criterion by which a master wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// It has been running longer.
+    /// The winner has the longer uptime.
     Time,
-    /// Its log is longer.
+    /// The winner has the longer commit log.
     Log,
 }
 

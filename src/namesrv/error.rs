@@ -13,7 +13,7 @@ use crate::protocol::json::JsonError;
 /// as its remark.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request code is not supported; the remark is Java's.
+    /// The request code is not supported. The remark copies Java's, including its leading space.
     #[error(" request type {0} not supported")]
     UnknownCode(i32),
     /// A header field is missing or malformed.
@@ -129,7 +129,7 @@ pub enum Error {
         /// The line number, starting at 1; 0 if the body is not UTF-8.
         line: usize,
     },
-    /// The key-value configuration could not be written; the change is in force but would not survive a restart.
+    /// A change could not be written to its file; the change is in force but would not survive a restart.
     #[error("the change is in force, but could not be written to {path}: {reason}")]
     NotWritten {
         /// The file.

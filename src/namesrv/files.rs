@@ -24,7 +24,7 @@ const IN_USE_MESSAGE: &str =
 const CHANGED_MESSAGE: &str = "another NameServer of this machine has changed this file since this one read it: start this one again, or give \
      it its own with kvConfigPath";
 
-/// One of the files.
+/// One of the NameServer's two files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum File {
     /// `kvConfigPath`, in Java's format.

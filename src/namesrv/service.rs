@@ -1,7 +1,9 @@
 //! The I/O half of the NameServer: one task, the owner task, holds the pure state machine (`Core`), receives requests
 //! from the port's connections, and carries out the resulting effects (file writes, notifications and log lines).
 //!
-//! When two masters register the same broker name, the "holder" is the one that is already registered.
+//! When two masters register the same broker name, the "holder" is the one that is already registered, and the
+//! "registrant" is the new one. A `ReplySlot` is the handle through which a request's response is sent, and a
+//! `PoolShare` is a quota of the thread pool for blocking disk I/O.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -43,8 +45,8 @@ const DUPLICATE_CHECKS_MAX: usize = 64;
 /// Startup options of a NameServer.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// `kvConfigPath`: the key-value configuration file, created on the first write. The list of unwritable brokers is
-    /// stored next to it.
+    /// `kvConfigPath`: the key-value configuration file, created on the first write. The list of brokers made read-only
+    /// by `mqadmin wipeWritePerm` is stored next to it.
     pub kv_config: PathBuf,
     /// The routing rules, and the configuration shown to admin tools.
     pub settings: Settings,
@@ -335,7 +337,7 @@ impl NameServerTask {
                     second = holder,
                     "two live masters have the same broker name; routing to the one that {reason}"
                 );
-                // This makes the displaced master register again and learn why it is refused.
+                // Notifying the displaced master makes it register again, and so learn why it is refused.
                 self.pusher.push(MinBrokerChanged {
                     to: vec![holder],
                     name,

@@ -15,7 +15,7 @@ const BLACK_LIST: [&str; 4] = ["configBlackList", "configStorePath", "kvConfigPa
 /// never rewritten.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The options that affect responses.
+    /// The switches that affect the NameServer's responses, such as `supportActingMaster`.
     pub rules: Rules,
     /// `scanNotActiveBrokerInterval`: interval of the scan for expired brokers. Default 5 s.
     pub scan_interval: Duration,

@@ -3,7 +3,10 @@
 //!
 //! The `rocketmq_...` metrics have the names, kinds, units and labels that a Java 5.5.0 broker actually exports. These
 //! include the unit and `_total` suffixes that its Prometheus exporter appends, which rocketmq.apache.org omits. The
-//! `mqcontainer_...` metrics have no Java counterpart.
+//! `mqcontainer_...` metrics have no Java counterpart. The Controller's metrics without a prefix have the Java
+//! Controller's names.
+//!
+//! Each entry of `families!` has the form `CONSTANT = "name" Kind Scope [labels] "help text";`.
 
 use std::fmt::Write;
 

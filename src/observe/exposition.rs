@@ -53,7 +53,7 @@ impl OwnerLabels {
 /// Adds the samples of one component. It is called once for each family, and samples of other families are ignored.
 pub type Source = Box<dyn Fn(&mut Exposition) + Send>;
 
-/// Collects the samples of one family.
+/// Collects the samples of one family. Samples of any other family are ignored.
 #[derive(Debug)]
 pub struct Exposition {
     family: &'static Family,

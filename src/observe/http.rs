@@ -264,7 +264,8 @@ struct Body {
     chunks: Chunks,
     /// Remaining bytes, if the length is known.
     remaining: Option<u64>,
-    /// Whether the task has yielded to other tasks since it generated the last chunk.
+    /// Whether the task has yielded to other tasks since it generated the last chunk. A generated body yields after
+    /// each chunk, so that a large response cannot monopolize a worker thread.
     has_yielded: bool,
 }
 

@@ -1,5 +1,6 @@
 //! Frames of Java's AutoSwitchHA, the replication protocol that a Java broker in Controller mode uses on the HA port.
-//! Numbers are big-endian; the first one is the sender's state (1 handshake, 2 transfer).
+//! Numbers are big-endian; the first one is the sender's state (1 handshake, 2 transfer). The four lines are `Hello`
+//! (the slave's handshake), `Welcome` (the master's handshake), `Report` and `Transfer`.
 //!
 //! ```text
 //! slave  -> master   1 i32 | from last file i16 | learner i16 | broker id i64
@@ -85,7 +86,7 @@ impl SlaveFrame {
     /// Takes the next frame from `buffer`, or returns `None` if it is incomplete.
     ///
     /// # Errors
-    /// [`FrameError::Greeting`] if the peer uses another protocol.
+    /// [`FrameError::Greeting`] (an invalid handshake) if the peer uses another protocol.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<SlaveFrame>, FrameError> {
         match (&buffer[..]).try_get_i32() {
             Ok(HANDSHAKE) if buffer.len() >= HELLO_BYTES => {

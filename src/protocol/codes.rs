@@ -28,14 +28,14 @@ macro_rules! codes {
     };
 }
 
-/// Request codes that only mqcontainer uses. Java has no code near these, and responds to them with
+/// Request codes that only mqcontainer uses (its own codes). Java has no code near these, and responds to them with
 /// [`response::REQUEST_CODE_NOT_SUPPORTED`].
 pub mod own {
-    /// Long poll in which a slave reports its metadata table versions. The master responds when its own differ
-    /// (headers/slave.rs).
+    /// Long poll in which a slave reports the versions of its metadata tables. The master responds when its versions
+    /// differ (headers/slave.rs).
     pub const WATCH_TABLES: i32 = 990_101;
-    /// A replica whose commit log will not start at the beginning requests the max offsets of the queues
-    /// (body/queue_ends.rs).
+    /// Request for the max offsets of all queues. It is sent by a replica that will not replicate the commit log from
+    /// its beginning, and so cannot derive them (body/queue_ends.rs).
     pub const QUEUE_ENDS: i32 = 990_102;
     /// A returning master asks a slave to stop being acting master, and receives the slave's in-flight (popped but
     /// unacknowledged) messages (broker/ha/acting_master/handler/step_down.rs).

@@ -35,7 +35,7 @@ pub struct Command {
     pub flag: i32,
     /// An optional human-readable remark.
     pub remark: Option<String>,
-    /// The header fields by Java field name.
+    /// The header fields by Java field name (Java: `extFields`).
     pub ext: ExtFields,
     /// The body.
     pub body: Body,
@@ -257,7 +257,7 @@ impl ExtFields {
         }
     }
 
-    /// Sets `name` when there is a value (Java does not send null fields).
+    /// Sets `name` if `value` is `Some`, and otherwise does nothing, because Java does not send null fields.
     pub fn set_some(&mut self, name: &str, value: Option<impl std::fmt::Display>) {
         if let Some(value) = value {
             self.set(name, value);
@@ -280,7 +280,7 @@ impl ExtFields {
         self.spans.iter().map(|span| (self.slice(span.name), self.slice(span.value)))
     }
 
-    /// Iterates over the fields in a form that is fast to compare with many names.
+    /// Iterates over the fields, each with the hash bit of its name, which makes comparing it with many names fast.
     pub(super) fn fields(&self) -> impl Iterator<Item = Field<'_>> {
         self.iter().map(|(name, value)| Field { name, value, name_bit: name_bit(name.as_bytes()) })
     }

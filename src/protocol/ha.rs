@@ -27,7 +27,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use super::ids::{BrokerId, PhysicalOffset};
 use super::raft::Term;
 
-/// The magic number that starts both handshakes. Read as the start of an offset, it would be negative.
+/// The magic number that starts both handshakes. Read as the start of an offset, it would be negative. In this module,
+/// "greeting" always means a handshake.
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'H', b'A']);
 
 /// Version of the replication protocol between mqcontainer brokers.
@@ -69,7 +70,8 @@ pub const BODY_BYTES_MAX: usize = 16 << 20;
 pub enum Dialect {
     /// Java's DefaultHA.
     Java,
-    /// mqcontainer's native protocol, in which replicas identify themselves and frames carry epochs.
+    /// mqcontainer's native protocol, in which replicas identify themselves and frames carry epochs. `Ours` stands for
+    /// mqcontainer, as opposed to Java.
     Ours,
 }
 
@@ -130,7 +132,7 @@ pub struct Welcome {
     pub end: PhysicalOffset,
     /// The master's epochs, oldest first.
     pub epochs: Vec<Epoch>,
-    /// The `LeaderInfo`: the leader's term and remoting address. Only a handshake of version 2 has it.
+    /// The leader's term and remoting address (its "reign"). Only a handshake of version 2 has them.
     pub reign: Option<LeaderInfo>,
 }
 
@@ -139,7 +141,7 @@ pub struct Welcome {
 pub struct LeaderInfo {
     /// The term in which the sender is leader.
     pub term: Term,
-    /// The leader's remoting address, where it serves requests. Followers fetch metadata tables from it.
+    /// The leader's remoting address, where it serves requests. Followers fetch metadata tables from this address.
     pub requests: SocketAddr,
 }
 
@@ -327,7 +329,7 @@ impl Report {
 }
 
 impl TransferHeader {
-    /// Creates the frame that announces the confirm offset, up to which consumers may read.
+    /// Creates the header of the frame that announces `end` as the confirm offset, up to which consumers may read.
     #[must_use]
     pub fn confirming(end: PhysicalOffset) -> TransferHeader {
         TransferHeader { epoch: CONFIRM_OFFSET_MARKER, at: end, length: 0 }

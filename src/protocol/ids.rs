@@ -4,8 +4,8 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Wall-clock time in milliseconds since the Unix epoch, like Java's `System.currentTimeMillis()`. It is used for times
-/// that are stored or displayed, and can jump forward or backward.
+/// A point in wall-clock time (not a duration), in milliseconds since the Unix epoch, like Java's
+/// `System.currentTimeMillis()`. It is used for times that are stored or displayed, and can jump forward or backward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Millis(pub i64);
 
@@ -50,7 +50,7 @@ pub(crate) fn millis(time: Duration) -> i64 {
 pub struct Now {
     /// Wall-clock time, for timestamps that are stored or displayed.
     pub wall: Millis,
-    /// Monotonic time, for measuring intervals.
+    /// Monotonic time, for measuring intervals. It is called steady as in the `steady_clock` of C++.
     pub steady: Moment,
 }
 

@@ -1,4 +1,7 @@
 //! Queue names of lite topics: `%LMQ%$parent$name` (Java: `LiteUtil`).
+//!
+//! A lite topic is a lightweight topic under a configured parent topic. It is stored as a light message queue (LMQ),
+//! whose name is called the queue name here.
 
 const PREFIX: &str = "%LMQ%$";
 /// A queue name is used as a directory name, which limits its length.

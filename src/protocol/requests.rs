@@ -50,7 +50,8 @@ impl Lane {
     }
 }
 
-/// The capability that a broker needs in order to serve a request. The table shows which brokers have it.
+/// The capability that a broker needs in order to serve a request. The table shows which brokers have it. The variants
+/// below explain each name; for example, `GiveBack` is a consumer's send-back and `Rewind` is an offset reset.
 ///
 /// ```text
 ///            pre-online        slave                        member of a DLedger group
@@ -84,11 +85,11 @@ pub enum Requirement {
     Read,
     /// The broker must know the latest consumer offset, or the offset at which a new consumer starts.
     Position,
-    /// The broker must know the min and max offsets of its queues.
+    /// The broker must know both ends of its queues, that is, their min and max offsets.
     Ends,
     /// The broker must have finished its pre-online phase, so that the update is not lost.
     Online,
-    /// The broker's metadata tables must be fit for other brokers to replicate.
+    /// The broker must be a valid source of metadata: its tables must be fit for other brokers to replicate.
     Source,
 }
 

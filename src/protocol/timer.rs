@@ -10,16 +10,17 @@ pub struct Properties<'p> {
     delay_seconds: Option<&'p str>,
     delay_millis: Option<&'p str>,
     deliver_at_millis: Option<&'p str>,
-    /// `TIMER_OUT_MS`: the time slot that a broker has assigned to the message.
+    /// `TIMER_OUT_MS`: the time slot that a broker has assigned to the message, as the slot's start in milliseconds
+    /// since the Unix epoch.
     pub slot: Option<&'p str>,
     /// `REAL_TOPIC`.
     pub topic: Option<&'p str>,
     /// `UNIQ_KEY`.
     pub unique_key: Option<&'p str>,
-    /// `TIMER_DEL_UNIQKEY`: present on a recall record, which cancels the message with this key in the same slot.
+    /// `TIMER_DEL_UNIQKEY`: on a recall record, the unique key of the message that it cancels in the same slot.
     pub recalls: Option<&'p str>,
-    /// `TIMER_ROLL_TIMES`: present if a Java broker has stored the message again because its delivery time was beyond
-    /// the range of the timer wheel.
+    /// `TIMER_ROLL_TIMES`: how often a Java broker has stored the message again ("rolled" it) because its delivery time
+    /// was beyond the range of the timer wheel.
     pub rolled: Option<&'p str>,
 }
 
@@ -65,8 +66,8 @@ impl<'p> Properties<'p> {
         self.has_delivery_time()
     }
 
-    /// Returns the requested delivery time of a message stored at `stored`, or `None` if the property is absent or not
-    /// a number.
+    /// Returns the requested delivery time of a message with the store time `stored`, or `None` if the property is
+    /// absent or not a number.
     #[must_use]
     pub fn delivery_time(&self, stored: Millis) -> Option<Millis> {
         Some(match (self.delay_seconds, self.delay_millis) {
@@ -84,7 +85,7 @@ impl<'p> Properties<'p> {
     }
 }
 
-/// Returns the time slot that contains `time`: `slot < time <= slot + precision`.
+/// Returns the start of the time slot that contains `time`: `slot < time <= slot + precision`.
 #[must_use]
 pub fn slot_of(time: Millis, precision_millis: i64) -> Millis {
     Millis(time.plus(-1).0 / precision_millis * precision_millis)

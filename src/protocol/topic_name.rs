@@ -54,15 +54,16 @@ pub const TIMER_PROGRESS: &str = "rmq_sys_timer_progress";
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 /// The group whose consumer offsets record how much of the revive topic has been processed.
 pub const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
-/// Copies of popped messages whose files were deleted before they were acknowledged. Only mqcontainer uses it, and it
-/// is not in the topic table.
+/// The topic that keeps copies of popped messages whose commit log files were deleted before they were acknowledged.
+/// Only mqcontainer uses it, and it is not in the topic table.
 pub const POP_KEPT: &str = "rmq_sys_pop_kept";
 /// Prefix of the topic whose route lists the members of a replica group. The broker name follows.
 pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
-/// The first record of each term of a DLedger group. It is not in the topic table; Java opens a store that contains it
-/// normally.
+/// The topic of the marker record with which a DLedger leader starts each term. It is not in the topic table; Java
+/// opens a store that contains it normally.
 pub const DLEDGER_EPOCH: &str = "rmq_sys_dledger_epoch";
-/// Changes of the topics and groups of a DLedger group, one message each. It is not in the topic table.
+/// The topic that records changes to the topic and subscription group tables of a DLedger group, one message per
+/// change. It is not in the topic table.
 pub const DLEDGER_TABLES: &str = "rmq_sys_dledger_tables";
 /// Consumer offsets of a DLedger group. It is not in the topic table, and older releases ignore it.
 pub const DLEDGER_OFFSETS: &str = "rmq_sys_dledger_offsets";

@@ -55,8 +55,8 @@ fn new_pools<T>(make: &dyn Fn() -> T) -> Pools<T> {
 /// The connections to brokers.
 pub(super) struct Brokers {
     clients: Pools<Client>,
-    /// Permits for concurrent calls. Each broker name has its own, so that a hung broker cannot use up those of the
-    /// others.
+    /// Permits for concurrent calls, one semaphore per pooled connection. Each broker name has its own, so that a hung
+    /// broker cannot use up those of the others. The keys also serve as the record of contacted brokers.
     permits: Mutex<HashMap<Arc<str>, Arc<Pools<Semaphore>>>>,
     /// Opens links. A link is a connection to a broker that is dedicated to one client of the Proxy.
     link_client: Client,
@@ -103,7 +103,8 @@ impl Brokers {
         self.call(CallKind::Other, master, command, timeout)
     }
 
-    /// Opens a connection to `master` that is dedicated to the client at address `from`.
+    /// Opens a connection to `master` that is dedicated to the client at `client_address`. It also creates the broker's
+    /// entry in `permits`, so that `was_contacted` reports the broker.
     pub(super) async fn link(
         &self,
         master: &Master,

@@ -16,7 +16,8 @@ const GUARANTEED_BYTES: usize = 64 * 1024;
 /// transaction check-back through while large messages fill the connection's account.
 const SMALL_RESPONSES_MAX: usize = 32;
 
-/// A byte limit shared by all connections, and their total usage.
+/// A byte limit shared by all connections, and the bytes that they hold in total. `limit_name` is the configuration key
+/// that errors cite.
 pub(super) struct Budget {
     limit_name: &'static str,
     limit: usize,
@@ -62,7 +63,7 @@ impl Account {
         Ok(charge.attach(content))
     }
 
-    /// Like `hold`, but up to [`SMALL_RESPONSES_MAX`] buffers at a time are not charged.
+    /// Like `charge_buffer`, but up to [`SMALL_RESPONSES_MAX`] buffers at a time are not charged.
     pub(super) fn hold_small(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
         match self
             .small_responses

@@ -81,7 +81,8 @@ impl<V: Clone> Cache<V> {
         outcome
     }
 
-    /// Returns the cell for `name`, and whether this caller must refresh it.
+    /// Returns the cell for `name`, creating it if needed, and whether this caller must refresh it. The flag is true
+    /// for at most one caller per `max_age`.
     fn entry(&self, name: &str, now: Duration, max_age: Duration) -> (Arc<OnceCell<V>>, bool) {
         let mut entries = locked(&self.entries);
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(name) {

@@ -1,4 +1,5 @@
-//! Topic and consumer group configuration, fetched from brokers and cached.
+//! Topic and consumer group configuration, fetched from brokers and cached. `Shared` is the Proxy's state that all
+//! calls share.
 
 use std::sync::Arc;
 use std::time::Duration;

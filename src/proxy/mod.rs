@@ -74,7 +74,8 @@ pub struct Proxy {
     remoting: Option<OpenPort>,
 }
 
-/// The state shared by all calls.
+/// The state shared by all calls. `owner` is the Proxy's name in log lines, and `placements` holds the queue layouts
+/// over which ordering keys are hashed.
 struct Shared {
     options: config::Proxy,
     owner: Arc<str>,

@@ -130,7 +130,7 @@ pub(super) struct Delivery<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct VisibilityChange {
     pub(super) millis: i64,
-    /// If set, the delivery does not count as an attempt.
+    /// If set, the delivery does not count as an attempt. The name is that of Java's request header field.
     pub(super) suspend: bool,
     /// Whether the Proxy makes the change on its own initiative. Such a change must not undo what the consumer has
     /// since done through another Proxy.

@@ -12,8 +12,8 @@ use crate::raft::{Event, MemberChange, Progress, Raft};
 /// # Errors
 /// Returns a message for the operator if more than one change is needed.
 pub(super) fn next_voter_change(membership: &Membership, config: &Dledger) -> Result<Option<MemberChange>, String> {
-    // Only the leader calls this. It always counts as a voter, even if it joined as a learner and its configuration
-    // still says so.
+    // Only the leader calls this function. The leader always counts as a voter, even if it joined as a learner and its
+    // configuration still says so.
     let wanted: BTreeSet<MemberId> = config.voters().chain([config.me]).map(MemberId).collect();
     let added: Vec<MemberId> = wanted.difference(&membership.voters).copied().collect();
     let removed: Vec<MemberId> = membership.voters.difference(&wanted).copied().collect();
@@ -131,8 +131,8 @@ mod tests {
         check(&[], &[2], None);
     }
 
-    /// Builds a group in which member 0 has just become leader. `others` gives (is caught up, has disk space) for each
-    /// follower.
+    /// Returns member 0 of a group of three, just after it has become leader. `others` gives (is caught up, has disk
+    /// space) for each follower.
     fn leader(others: [(bool, bool); 2]) -> Raft {
         let (now, log) = (Moment(0), LogEnd { epoch: Term(0), end: PhysicalOffset(100) });
         let hard_state = HardState { membership: group(&[]), ..HardState::default() };

@@ -41,15 +41,15 @@ impl EpochLog {
         self.epochs = Arc::new(epochs);
     }
 
-    /// Starts a new epoch of this broker at `end`, the end of the log. Drops epochs that start beyond `end`, since
-    /// their bytes never arrived.
+    /// Starts a new epoch at `end`, the end of the log, with a number derived from the seed instead of from an
+    /// election. Drops epochs that start beyond `end`, since their bytes never arrived.
     pub fn begin_next_epoch(&mut self, end: PhysicalOffset) {
         Arc::make_mut(&mut self.epochs).truncate(end + 1);
         self.begin(Epoch { number: self.epochs.next_number(self.seed), start: end });
     }
 
-    /// Starts the epoch of a term at the end of the log. Drops epochs that start beyond the end, since their bytes
-    /// never arrived.
+    /// Starts `epoch`, whose number comes from an election (a term or master epoch) and whose start is normally the end
+    /// of the log. Drops epochs that start beyond that offset, since their bytes never arrived.
     pub fn begin(&mut self, epoch: Epoch) {
         let epochs = Arc::make_mut(&mut self.epochs);
         epochs.truncate(epoch.start + 1);
@@ -75,7 +75,8 @@ impl EpochLog {
         self.file.is_saved(&self.epochs)
     }
 
-    /// Returns the file content to write now, if any. Only one write is in progress at a time.
+    /// Returns the file content to write now, if any, and records that the write is in progress. Only one write is in
+    /// progress at a time.
     pub fn take_unsaved(&mut self, now: Moment) -> Option<String> {
         self.file.begin_write(now, &self.epochs).then(|| self.epochs.to_file())
     }

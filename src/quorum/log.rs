@@ -10,7 +10,7 @@ use crate::replication::progress::Progress;
 use super::epoch_log::EpochLog;
 use super::member::{Effect, Member};
 
-/// The facts about the stored log on which decisions depend.
+/// The state of the stored log that the caller passes in with each call: its end offsets, and whether it can grow.
 #[derive(Clone, Copy, Debug)]
 pub struct LogExtent {
     /// End offset of the written bytes.
@@ -63,8 +63,8 @@ impl ReplicatedLog {
         }
     }
 
-    /// On a leader, adjusts the learners and transfers leadership as the configuration requires, or because the disk is
-    /// full.
+    /// On a leader, moves the group towards its configuration: adds or removes learners, and transfers leadership to a
+    /// preferred leader. Also transfers leadership if the disk is full.
     pub fn reconcile(&mut self, extent: LogExtent, config: &Dledger, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         if let Some(member) = &mut self.member {
@@ -72,7 +72,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// Starts the new term's epoch at `end`. Called when the log is ready for this replica's own entries.
+    /// Starts the new term's epoch at `end`. Called on a newly elected member, once its log is ready for local appends.
     pub fn on_promoted(&mut self, end: PhysicalOffset) {
         if let Some(epoch) = self.member.as_mut().and_then(|member| member.on_promoted(end)) {
             self.epoch_log.begin(epoch);

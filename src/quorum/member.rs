@@ -22,7 +22,7 @@ const RECONCILE_MILLIS: i64 = 1_000;
 /// carries this much in a few tenths of a second.
 const TRANSFER_LAG_BYTES_MAX: i64 = 16 << 20;
 
-/// An action for the owner of the log. Effects must be carried out in order.
+/// A command or notification for the owner of the log. Effects must be handled in order.
 #[derive(Debug)]
 pub enum Effect {
     /// Write the hard state to disk, then report [`Event::Saved`] or [`Event::SaveFailed`].
@@ -42,7 +42,8 @@ pub enum Effect {
         /// The new commit offset.
         end: PhysicalOffset,
     },
-    /// Stop appending this replica's own entries, and notify the requests that are waiting for a commit.
+    /// Command: step down. Stop appending this replica's own entries, and notify the requests that are waiting for a
+    /// commit.
     StepsDown {
         /// The term in which this member was elected.
         term: Term,
@@ -55,38 +56,39 @@ pub enum Effect {
         /// The term.
         term: Term,
     },
-    /// Replicate from `leader`, or wait until a leader is known.
+    /// Command: start following. Replicate from `leader`, or wait until a leader is known.
     Follows {
         /// The term.
         term: Term,
         /// The leader of the term, if known.
         leader: Option<MemberId>,
     },
-    /// Append a marker as the first entry of the term, then call [`super::ReplicatedLog::on_marker_appended`].
+    /// Command: append the marker as the first entry of the term, then call
+    /// [`super::ReplicatedLog::on_marker_appended`].
     Mark {
         /// The term.
         term: Term,
         /// Human-readable content of the marker.
         text: String,
     },
-    /// This member is now serving as leader.
+    /// Notification: this member is now the leader, so the owner may start serving as one.
     Leads {
         /// The term.
         term: Term,
     },
-    /// The members of the group have changed.
+    /// Notification: the members of the group have changed.
     Members {
         /// The new membership.
         membership: Membership,
     },
-    /// This replica has failed and cannot continue.
+    /// Command: stop this replica, because it has failed and cannot continue.
     Fail {
         /// The cause of the failure.
         reason: String,
     },
 }
 
-/// The status of a member, as reported to the container.
+/// The status of a member, as reported to the broker container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftStatus {
     /// The member's role.
@@ -95,7 +97,8 @@ pub struct RaftStatus {
     pub term: Term,
     /// The leader of that term, if known. It may be this member.
     pub leader: Option<MemberId>,
-    /// The commit offset. Published copies are refreshed only when another field changes.
+    /// The commit offset. The published status is refreshed only when another field changes, so this value may be
+    /// outdated there.
     pub committed: PhysicalOffset,
     /// Number of elections won since the member started.
     pub elections: u64,
@@ -109,7 +112,7 @@ pub struct RaftStatus {
 enum Stage {
     /// Following a leader, or waiting for one.
     Following { term: Term, leader: Option<MemberId> },
-    /// Elected, but some records have not been assigned their queue offsets yet.
+    /// Elected, but the owner is still preparing the log: some records have not been assigned their queue offsets yet.
     Promoting { term: Term },
     /// The new epoch starts at `start` and is not on disk yet.
     SavingEpoch { term: Term, start: PhysicalOffset },
@@ -151,7 +154,8 @@ pub struct Member {
     reconcile_at: Moment,
     /// Whether the member is shutting down in order to discard its log at the next start.
     is_discarding_log: bool,
-    /// See [`RaftStatus`]. Also limits the warning to one per leaderless period.
+    /// Whether no leader can be elected until all voters are back (see [`RaftStatus`]). Also limits the warning to one
+    /// per leaderless period.
     needs_all_voters: bool,
 }
 
@@ -319,7 +323,9 @@ impl Member {
         }
     }
 
-    /// Reports a change in disk space to Raft. A leader that has just run out of space looks for a successor at once.
+    /// Reports a change in disk space to Raft. A leader that has just run out of space looks for a successor at once. A
+    /// log with missing messages is reported as out of space too, so that this member gives up leadership and is not
+    /// chosen as a successor.
     fn report_disk_space(&mut self, end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
         let has_disk_space = has_disk_space && !self.has_missing_messages;
         if self.has_disk_space != has_disk_space {

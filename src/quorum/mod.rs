@@ -1,20 +1,26 @@
 //! State of a replicated log: which replica may write, which leader wrote each part, and how far the followers are.
 //! This module does no I/O.
 //!
-//! An epoch is the range of the log that one leader wrote. An `Effect` is an action that the owner of the log must
-//! carry out. The marker is the first entry of a leader's term (Raft's no-op entry); the effect `Mark` asks the owner
-//! to append it.
+//! `ReplicatedLog` holds the epochs, the followers' offsets and a `Member`. An epoch is the range of the log that one
+//! leader wrote. The `Member` is the Raft state, and is present only when Raft elects the leader. The owner of the log
+//! is a broker or a Controller. It receives `Effect`s, which are commands that it must carry out, and reports the
+//! results by calling methods.
 //!
 //! ```text
-//! ReplicatedLog = epochs (the writer of each part) + progress (follower offsets) + member (Raft, if it elects the leader)
-//!
 //! raft::Action --.
-//! time, disk ----+--> Member --> Effect --> the owner of the log: a broker or a Controller
+//! time, disk ----+--> Member --> Effect --> the owner of the log
 //!                       ^------- results: on_promoted, on_marker_appended, handle_event
-//!
-//! elected:  Elected --> on_promoted --epoch on disk--> Mark --> on_marker_appended --> Leads
-//! deposed:  StepsDown --> Follows
 //! ```
+//!
+//! When a member is elected, its owner receives three effects in this order:
+//! 1. `Elected`: prepare the log for writes, call `on_promoted`, and save the new epoch.
+//! 2. `Mark`: append the marker, which is the first entry of the term (Raft's no-op entry), and call
+//!    `on_marker_appended`.
+//! 3. `Leads`: start serving as leader.
+//!
+//! When a leader is deposed, its owner receives two:
+//! 1. `StepsDown`: stop appending local writes.
+//! 2. `Follows`: replicate from the new leader, or wait until one is known.
 //!
 //! Invariants:
 //! - A leader's epoch has the number of its term, and is on disk before the epoch's first byte.

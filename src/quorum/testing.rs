@@ -1,4 +1,5 @@
-//! Test helpers that take a member through every step to becoming leader.
+//! Test helpers that take a Raft member through every step to becoming leader. They play the owner of the log and carry
+//! out the member's effects (its commands to the owner). The effect `Mark` appends the first entry of the term.
 
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Membership, Message, Term};

@@ -1,12 +1,12 @@
-//! Calculation of the commit offset.
+//! Calculation of the commit offset: the log position below which everything is committed (Raft's `commitIndex`).
 
 use std::collections::BTreeMap;
 
 use super::{LogEnd, MemberId, Membership, Raft};
 use crate::protocol::ids::PhysicalOffset;
 
-/// Returns the offset that a majority of the voters has reached, using `durable` for the leader itself. Learners and
-/// non-members do not count.
+/// Returns the offset that a majority of the voters has reached. `durable` is the leader's own durable offset, and
+/// `matched` holds the offsets that the followers have reported. Learners and non-members do not count.
 pub(super) fn majority_matched(
     membership: &Membership,
     me: MemberId,

@@ -54,15 +54,16 @@ pub struct Raft {
     pub(super) state: State,
     /// The leader of the term, as far as known.
     pub(super) leader: Option<MemberId>,
-    /// When a leader was last heard from. After a restart this is the start time, because the member may have
+    /// When the last heartbeat of a leader arrived. After a restart this is the start time, because the member may have
     /// acknowledged a heartbeat just before it stopped, and must then refuse to vote for an election timeout.
     pub(super) last_leader_contact: Option<Moment>,
     /// When the election timer expires.
     pub(super) election_at: Moment,
     /// Extra time that a candidate waits for votes. Reset when there is a leader again.
     pub(super) vote_extension_millis: i64,
-    /// Until this time, a member with an empty log becomes a candidate only if all voters agree. When a master-slave
-    /// group is converted to Raft, one of the voters may hold the former master's log, which must not be truncated.
+    /// Until this time, a member with an empty log becomes a candidate only if all voters agree. The reason is that a
+    /// master-slave group may have been converted to Raft: one of the voters then holds the former master's log, which
+    /// must not be truncated.
     pub(super) bootstrap_until: Moment,
     pub(super) committed: PhysicalOffset,
     /// Offset up to which the local log is known to match that of this term's leader.
@@ -270,8 +271,8 @@ impl Raft {
         }
     }
 
-    /// Returns the progress of the other members, for status reports and for choosing a successor. Empty unless this
-    /// member is the leader.
+    /// Returns the replication progress of the other members, for status reports and for choosing the target of a
+    /// leadership transfer. Empty unless this member is the leader.
     pub fn progress(&self) -> impl Iterator<Item = (MemberId, Progress)> {
         let progress_by_member = match &self.state {
             State::Leader(leader_state) => Some(&leader_state.progress),

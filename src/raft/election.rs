@@ -3,6 +3,13 @@
 //! The vote timeout is short, so that split votes cost little. However, a vote needs two disk writes, first the
 //! candidate's and then the voter's, and disks may be slow. A candidate's timeout therefore starts when its own vote is
 //! on disk, and is extended if that write was slow or if its previous vote requests got no response.
+//!
+//! A vote is trusted unless the voter may have lost log data. In that case it is conditional: it counts only if all
+//! voters agree. The messages have no flag for this, so a conditional grant is sent as a `PreVoteAnswer` with a special
+//! value in `asked`, the field that otherwise repeats the requested term. The value is 0 for a conditional pre-vote,
+//! and the message's own term for a conditional vote.
+//!
+//! A `logs` parameter holds the end of the candidate's log, then the end of this member's log.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +24,7 @@ const VOTE_EXTENSION_TIMEOUTS_MAX: i64 = 2;
 /// The votes collected in one election or pre-vote round.
 #[derive(Debug)]
 pub(super) struct VoteTally {
-    /// Members that granted their vote.
+    /// Members that granted a trusted vote.
     pub(super) granted: BTreeSet<MemberId>,
     /// Members that granted their vote but may have lost log data. Their votes count only if all voters agree.
     pub(super) conditional: BTreeSet<MemberId>,
@@ -185,7 +192,8 @@ impl Raft {
     }
 
     /// Returns whether a candidate may become leader. Its log must be at least as up to date as this member's (Raft
-    /// 5.4.1), its membership must be at least as new, and both must be voters in it.
+    /// 5.4.1), and its membership must be at least as new. The candidate and this member must both be voters in that
+    /// membership.
     fn is_eligible_candidate(&self, from: MemberId, (other, own): (LogEnd, LogEnd), membership: &Membership) -> bool {
         let own_membership = &self.hard_state.membership;
         // Equal ids with different content mean that the members were configured with different `dLegerPeers`, so no

@@ -162,7 +162,7 @@ pub enum MemberChange {
     RemoveVoter(MemberId),
     /// Adds a member that receives the log but does not vote.
     AddLearner(MemberId),
-    /// A learner leaves the group.
+    /// Removes a learner.
     RemoveLearner(MemberId),
 }
 

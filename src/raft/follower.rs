@@ -1,5 +1,8 @@
 //! Follower behaviour: handling of the leader's heartbeats, of leadership transfer requests, and of the end of the
 //! leader's process.
+//!
+//! `hard_state` is the member's current term, vote and membership, and `saved` is the copy of them on disk. A leader's
+//! lease is the period after a heartbeat in which its followers refuse to vote.
 
 use super::core::State;
 use super::{LogEnd, MemberId, Membership, Message, Raft, Term};
@@ -44,9 +47,10 @@ impl Raft {
         let (term, membership, has_disk_space) =
             (self.hard_state.term, self.hard_state.membership.id, self.has_disk_space);
         if self.saved.term == term && self.saved != self.hard_state {
-            // Respond at once with the saved membership, or the leader could step down while it waits for this slow
-            // disk write. Reporting no disk space keeps this member from being chosen as successor until the write
-            // finishes.
+            // The term is on disk, but another change is still being saved. Respond at once with the saved membership,
+            // or the leader could step down while it waits for a slow disk. This response reports no disk space
+            // (`has_room: false`), so that leadership is not transferred to this member until the write finishes and
+            // the second response below is sent.
             self.send(
                 to,
                 Message::HeartbeatAnswer { term, sent, membership: self.saved.membership.id, has_room: false },

@@ -1,4 +1,8 @@
 //! Leader behaviour: heartbeats, follower progress and commits.
+//!
+//! `hard_state` is the member's current term, vote and membership, and `saved` is the copy of them on disk. A
+//! replication link is the connection that carries log bytes to a follower. A transfer hands leadership over to another
+//! member.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,11 @@
 //! Leader lease: how long a leader may assume that it is the only one, and when it must step down.
 //!
 //! ```text
-//! leader   sends a heartbeat ---- acknowledged by a majority
-//!          |<-- lease: 0.9 election timeouts -->|   accepts writes
-//!          |<-- election timeout ------------------>| then steps down
-//! voter     receives |<-- election timeout: refuses to vote -->|
+//! leader sends a heartbeat, which a majority acknowledges
+//!   |<-- lease (0.9 election timeouts): accepts writes -->|
+//!   |<-- election timeout: steps down at its end ------------->|
+//! voter receives the heartbeat
+//!     |<-- election timeout: refuses to vote ------------------->|
 //! ```
 
 use super::leader::LeaderState;

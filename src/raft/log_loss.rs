@@ -81,8 +81,9 @@ impl Raft {
         }
     }
 
-    /// Returns whether this member has never known a leader. A member that has known one would not vote for it, so
-    /// winning a majority shows that the group never had a leader and has no data to lose.
+    /// Returns whether this member has never known a leader. Members that have known a leader have a newer membership
+    /// and would not vote for this one. So if this member wins a majority, the group never had a leader and has no data
+    /// to lose.
     pub(super) fn is_bootstrapping(&self) -> bool {
         self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && self.saved.membership.id.term == Term(0)

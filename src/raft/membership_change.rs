@@ -1,4 +1,7 @@
 //! Membership changes, made one at a time and without records in the log.
+//!
+//! `hard_state.membership` is the newest membership, and `saved.membership` is the one on disk, which is in effect. The
+//! marker is the first record of a leader's term.
 
 use super::core::State;
 use super::{MEMBERS_MAX, MemberChange, MemberId, Membership, Raft};

@@ -1,7 +1,8 @@
 //! Unit tests that check the exact responses and actions of a single Raft member.
 //!
-//! Times are in milliseconds. `vote(term, last epoch, log end, is_transfer)` builds a vote request,
+//! Times are in milliseconds. `vote_request(term, last epoch, log end, is_transfer)` builds a vote request,
 //! `heartbeat(term, commit offset)` builds a heartbeat, and `vote_response(term, granted)` is the expected response.
+//! `LOG` is the end of the tested member's log.
 
 use super::*;
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -21,7 +22,8 @@ fn handle(raft: &mut Raft, now: i64, event: Event) -> Vec<Action> {
     actions
 }
 
-/// Delivers a message, completes every resulting save, and returns the responses to the sender.
+/// Delivers a message from member `from` at time `now`, completes every resulting save, and returns the responses to
+/// the sender.
 fn responses(raft: &mut Raft, now: i64, from: u32, message: Message) -> Vec<Message> {
     let mut pending = vec![Event::Message { from: MemberId(from), message }];
     let mut responses = Vec::new();
@@ -235,7 +237,8 @@ fn member_with_log_loss(log_loss: SuspectedLogLoss) -> Raft {
     Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1)
 }
 
-/// The vote is saved and binding, but counts only if all voters agree.
+/// A conditional vote is saved and binding, but counts only if all voters agree. It is sent as a `PreVoteAnswer` whose
+/// `asked` term is 0 for a pre-vote, and the message's own term for a vote.
 #[test]
 fn a_member_with_suspected_log_loss_votes_conditionally() {
     let check = |log_loss: SuspectedLogLoss, at: i64, is_trusted: bool| {

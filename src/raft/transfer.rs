@@ -1,5 +1,7 @@
 //! Leadership transfer: the leader stops accepting writes, waits for the successor to catch up, and tells it to start
-//! an election.
+//! an election by sending `TakeOver` (Raft's TimeoutNow).
+//!
+//! The leader's lease is the period after a heartbeat in which the voters refuse to elect another leader.
 
 use super::core::State;
 use super::{LogEnd, MemberId, Message, Progress, Raft};

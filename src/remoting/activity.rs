@@ -1,4 +1,5 @@
-//! Activity indicators that a connection's task updates for the periodic timeout sweep. They synchronize no other data.
+//! Activity indicators of one connection. The connection's task updates them, and a periodic check of all connections
+//! (the sweep) reads them to detect timeouts. They synchronize no other data.
 
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
@@ -8,10 +9,10 @@ pub(super) struct Activity {
     pub(super) progress: AtomicU32,
     /// Incremented for every complete frame received.
     pub(super) frames: AtomicU32,
-    /// Part of a frame has arrived.
+    /// Whether part of a frame has arrived and the rest is still missing.
     pub(super) in_frame: AtomicBool,
-    /// The socket's send buffer is full.
+    /// Whether the socket's send buffer is full.
     pub(super) blocked: AtomicBool,
-    /// The socket is blocked and made no progress between the last two sweeps.
+    /// Whether writes are blocked and no bytes were transferred between the last two sweeps. The sweep sets this flag.
     pub(super) stalled: AtomicBool,
 }

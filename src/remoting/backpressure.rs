@@ -1,8 +1,9 @@
 //! Backpressure that limits store reads to the rate at which the peer receives the responses.
 //!
 //! The size of a pull response is known only after its messages have been read, and a consumer pulls all its queues at
-//! once. A store read therefore waits here until the peer has received most of its earlier responses. A waiting request
-//! holds only its own bytes.
+//! once. A store read therefore waits here until the peer has received most of its earlier responses. While a request
+//! waits, no memory is used for its response. The budget is the process-wide limit on response bytes that are not
+//! written yet.
 
 use std::collections::VecDeque;
 

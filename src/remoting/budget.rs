@@ -121,7 +121,8 @@ impl Budget {
 /// A port may hold at most this multiple of the bytes that remain available to other ports.
 const PORT_SHARE_RATIO: usize = 7;
 
-/// One port's view of a budget, which keeps its connections from starving those of other ports.
+/// One port's view of a budget, which keeps its connections from starving those of other ports. `port_used` counts the
+/// bytes that this port holds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PortBudget<'b> {
     pub(super) budget: &'b Budget,

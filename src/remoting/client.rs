@@ -1,4 +1,5 @@
-//! Outgoing connections: one per address, shared by all callers.
+//! Outgoing connections: one per address, shared by all callers. A local connection reaches a port of this process
+//! without a socket. A `Driver` is the task of a socket connection.
 
 use std::collections::HashMap;
 use std::io;
@@ -143,7 +144,8 @@ impl Client {
         }
     }
 
-    /// Opens a dedicated connection on behalf of a client at `from`. Requests from the server go to `service`.
+    /// Opens a dedicated connection on behalf of a client at `from`. Requests from the server go to `service`. Only a
+    /// server in this process sees `from` as the client's address.
     pub(crate) async fn connect_for(
         &self,
         address: &str,

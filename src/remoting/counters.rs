@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 /// The reason why a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CloseReason {
-    /// The peer closed it.
+    /// The peer closed the connection.
     Peer,
     /// The operating system reported an error (reset, time-out).
     Io,
@@ -13,11 +13,11 @@ pub enum CloseReason {
     Idle,
     /// One frame took too long to arrive.
     SlowFrame,
-    /// The peer does not read what is written to it.
+    /// The peer does not read the responses that are written to it.
     SlowPeer,
     /// The bytes were not a frame (also TLS or HTTP on this port).
     BadFrame,
-    /// This process closed it deliberately, through `Connection::close`.
+    /// This process closed the connection deliberately, through `Connection::close`.
     Asked,
     /// The port or client is shutting down.
     Stopped,

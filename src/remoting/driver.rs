@@ -6,7 +6,9 @@
 //! ```
 //!
 //! The outbox is the connection's shared queue of commands to write. While the task is parked (waiting with nothing to
-//! do), its socket is stored in the outbox, so that the code which produces a response can write it directly.
+//! do), its socket is stored in the outbox, so that the code which produces a response can write it directly. A
+//! draining connection reads no more requests and finishes its responses before a shutdown. A budget is a process-wide
+//! memory limit; there is one each for partially received frames, requests in flight and unwritten output.
 //!
 //! One poll function is used instead of separate reader and writer tasks. A connection then costs one task and one
 //! wakeup per batch, and pausing reads while the peer does not read is a simple condition.
@@ -95,7 +97,8 @@ impl Driver {
         loop {
             let mut work = self.connection.take_work(std::mem::take(&mut self.written), &mut self.socket);
             for grant in work.granted_reads.drain(..) {
-                // The waiting task can be gone only if the process is stopping.
+                // Each grant lets a throttled store read begin. The task that waits for it can be gone only if the
+                // process is stopping.
                 let _gone = grant.send(());
             }
             if let Some(reason) = work.closing.or(work.drained.then_some(CloseReason::Stopped)) {

@@ -13,7 +13,8 @@ use crate::env::{AcceptedConnection, Stream, Tls};
 /// Timeout of a TLS handshake, measured from its first byte.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Inspects each new connection of a port before remoting handles it.
+/// Inspects each new connection of a port before remoting handles it, for example to perform the TLS handshake or to
+/// pass the connection to another protocol's server.
 pub trait Greeter: Send + Sync {
     /// Returns the connection if it carries remoting frames, or `None` after closing it or passing it on. The future is
     /// dropped when the port closes.

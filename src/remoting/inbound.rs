@@ -1,4 +1,6 @@
-//! The receive buffer of a connection, and the decoding of frames from it.
+//! The receive buffer of a connection, and the decoding of frames from it. The budget is the process-wide limit on
+//! memory for partially received frames. A PROXY header is the PROXY protocol header that a load balancer may send
+//! before the first frame.
 
 use std::cell::RefCell;
 use std::io;

@@ -18,8 +18,9 @@ pub struct Limits {
     /// Bytes of partially received frames, whole process. It must be at least twice the maximum frame length.
     ///
     /// A frame of 64 KiB or more counts with its whole length, and reading it waits until it fits. Once half of the
-    /// limit is used, connections with slow frames are closed. Each connection may exceed the limit by the one read (64
-    /// KiB) in which a frame began, because partial short frames could otherwise fill the budget and deadlock.
+    /// limit is used, connections with slow frames are closed. The first read of a frame (up to 64 KiB per connection)
+    /// is allowed even above the limit. Otherwise incomplete short frames could use up the limit, and none of them
+    /// could be completed.
     pub partial_bytes: usize,
     /// Frames waiting to be written to one peer before pushes to it are refused (responses are bounded by the requests
     /// in flight).
@@ -67,7 +68,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Returns the interval of the timeout sweep: an eighth of `idle`, but at most `slow_frame` and at most 5 s.
+    /// Returns the interval at which all connections are checked for timeouts (the sweep): an eighth of `idle`, but at
+    /// most `slow_frame` and at most 5 s.
     #[must_use]
     pub fn sweep_interval(&self) -> Duration {
         let shortest = self.idle.min(self.slow_frame.saturating_mul(8));

@@ -37,7 +37,7 @@ pub(super) struct Endpoint {
     pending: VecDeque<Outgoing>,
     /// Weight (accounted bytes) of the commands delivered to the other end since the last outbox poll.
     delivered_bytes: usize,
-    /// Whether this end has stopped accepting commands.
+    /// Whether this end has stopped accepting commands, because it is shutting down.
     draining: bool,
     /// Whether this end's service is handling a request, in which case a panic is attributed to this end.
     is_serving: bool,
@@ -104,7 +104,8 @@ impl Endpoint {
         let delivered_bytes = std::mem::take(&mut self.delivered_bytes);
         let work = self.connection.poll_local(delivered_bytes, self.pending.is_empty(), context.waker());
         for grant in work.granted_reads {
-            // The waiting task can be gone only if the process is stopping.
+            // Each grant lets a throttled store read begin. The task that waits for it can be gone only if the process
+            // is stopping.
             let _gone = grant.send(());
         }
         if work.drained {

@@ -7,11 +7,14 @@
 //!            └────────────────────────────────────────────────────┘
 //!   local        in-process connections, without encoding
 //!   local_ports  registry of the ports that can be reached in-process
-//!   listener     accepts, sweeps and drains its open_set of connections
-//!   client       opens, sweeps and drains outgoing connections
-//!   transport    limits and budgets of the whole process
-//!   greeting     PROXY header and TLS, on ports that enable them
+//!   listener     accepts incoming connections
+//!   client       opens outgoing connections
+//!   open_set     checks the connections of a listener or client for timeouts, and closes them at shutdown
+//!   transport    limits and memory budgets of the whole process
+//!   greeting     PROXY header and TLS handshake, on ports that enable them
 //! ```
+//!
+//! A call is an outgoing request that awaits a response, and a push is a one-way request.
 //!
 //! Invariants:
 //! - Every dispatched request gets exactly one response, or its connection is closed. Every call completes.
@@ -23,7 +26,8 @@
 //!   store only as it receives them (`backpressure`).
 //!
 //! Follows Java's `NettyRemotingServer`, `NettyRemotingClient` and `NettyRemotingAbstract`. This module must not know
-//! about brokers, NameServers or the meaning of request codes; it only responds with code 1 to an abandoned request.
+//! about brokers, NameServers or the meaning of request codes; it only responds with SYSTEM_ERROR to an abandoned
+//! request.
 
 use std::time::Duration;
 
@@ -92,7 +96,7 @@ pub enum PushError {
 /// The reason why a call got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It could not be sent.
+    /// The request could not be sent.
     #[error(transparent)]
     Push(#[from] PushError),
     /// The connection closed before the response arrived; the peer may have executed the request.

@@ -1,5 +1,8 @@
 //! The open connections of one port or client. A periodic sweep checks all of them for timeouts. At shutdown they are
 //! drained: they stop reading requests and finish writing their responses.
+//!
+//! Two process-wide memory budgets shorten the timeouts when they run low: one for frames that have been only partially
+//! received, and one for outbound bytes that are not written yet.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -36,7 +39,8 @@ struct SweepHistory {
     same_frame_count: u32,
 }
 
-/// The values of a connection's `Activity` at one sweep.
+/// The values of a connection's `Activity` at one sweep. `io_count` counts the reads and writes that transferred bytes,
+/// and `frames_received` counts complete frames.
 #[derive(Clone, Copy, Debug)]
 struct ActivitySample {
     progress: u32,
@@ -120,7 +124,7 @@ impl OpenSet {
         interval
     }
 
-    /// One sweep over all connections.
+    /// Checks every connection once, and closes those that have timed out.
     pub(super) fn sweep(&self, transport: &Transport) {
         let rules = SweepRules::new(transport.limits(), transport);
         let mut closing = Vec::new();
@@ -211,8 +215,8 @@ mod tests {
     };
 
     /// Evaluates one sample per sweep. `expected` is the number of the sweep (starting at 1) that closes the connection
-    /// and the reason, or `None` if it stays open. The arguments of `sample` are the progress counter, the frame
-    /// counter, whether a frame is partly received, and whether writes are blocked.
+    /// and the reason, or `None` if it stays open. The arguments of `sample` are the count of reads and writes, the
+    /// count of frames, whether a frame is partly received, and whether writes are blocked.
     fn check(
         rules: SweepRules,
         samples: impl IntoIterator<Item = ActivitySample>,

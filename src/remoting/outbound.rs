@@ -1,5 +1,5 @@
 //! The send buffer of a connection. Headers and small bodies are coalesced, and large bodies are written without
-//! copying.
+//! copying. The weight of a command is the number of bytes charged to the memory limits while it is queued.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -25,7 +25,8 @@ const COPY_MAX: usize = 2048;
 /// Initial buffer capacity per command, sized for a send response; the buffer grows if necessary.
 const HEADER_BYTES_ESTIMATE: usize = 400;
 
-/// A socket with its send buffer. The connection's task writes to it, or a responder does while the task is parked.
+/// A socket with its send buffer. Normally the connection's task writes to it. While that task is parked (waiting with
+/// nothing to do), the code that produces a response may write to it directly.
 #[derive(Debug)]
 pub(super) struct BufferedSocket {
     pub(super) stream: Stream,

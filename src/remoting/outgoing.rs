@@ -1,5 +1,5 @@
-//! Entries of a connection's outbox (its queue of commands to write): a finished command, or a response that the writer
-//! builds lazily.
+//! Entries of a connection's outbox (its queue of commands to write): a finished command, or a response that the
+//! connection's task builds just before writing it.
 
 use std::fmt::Debug;
 
@@ -7,8 +7,8 @@ use super::weight::{BASE_WEIGHT, or_too_long_error, weight};
 use crate::protocol::codes::{language, response, version};
 use crate::protocol::command::{Command, FLAG_RESPONSE, Serialization};
 
-/// A successful response in the form of its raw values. The writer builds the command, which offloads a task that
-/// serves many connections.
+/// A successful response in the form of its raw values. The connection's task builds the command, which takes that work
+/// off the handler's task, since a handler serves many connections.
 pub trait LazyResponse: Debug + Send + Sync {
     /// Returns the approximate number of bytes that the response will hold.
     fn held_bytes(&self) -> usize;

@@ -33,13 +33,14 @@ pub struct Request {
     pub connection: Connection,
 }
 
-/// Admission control that counts requests until they get a response (`dispatch::Admission`).
+/// Admission control: counts each request from its admission until it gets a response. `dispatch::Admission` implements
+/// it.
 pub trait Gate: Send + Sync {
-    /// Called when an admitted request gets its response.
+    /// Called when an admitted request gets its response, so that the gate stops counting it.
     fn leave(&self, ticket: &Ticket, outcome: RequestOutcome);
 }
 
-/// A gate's record of an admitted request; the reply slot only carries it.
+/// A gate's record of an admitted request. The reply slot stores it and returns it to the gate with the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     /// The index of the lane, the gate's class of requests that share a limit.
@@ -167,8 +168,9 @@ impl ReplySlot {
         }
     }
 
-    /// Waits until the peer has received most of its earlier responses; call it before reading a large response.
-    /// Waiters proceed in order of arrival. Returns `false` if the peer has disconnected.
+    /// Acquires permission to read a large response from the store, waiting until the peer has received most of its
+    /// earlier responses. The slot keeps the permission until it responds. Waiters proceed in order of arrival. Returns
+    /// `false` if the peer has disconnected.
     pub async fn may_read(&mut self) -> bool {
         if self.holds_read_permit {
             return true;
@@ -180,7 +182,8 @@ impl ReplySlot {
         true
     }
 
-    /// Whether [`may_read`](ReplySlot::may_read) would return at once; then it need not be awaited.
+    /// Acquires the permission of [`may_read`](ReplySlot::may_read) if that is possible without waiting, and returns
+    /// whether it did. If so, `may_read` need not be awaited.
     pub fn may_read_now(&mut self) -> bool {
         if let Some(Target::Connection(connection)) = &self.target {
             self.holds_read_permit = self.holds_read_permit || connection.try_begin_read();

@@ -1,4 +1,5 @@
-//! State shared by all connections of the process: limits, budgets, connection ids and the log rate limit.
+//! State shared by all connections of the process: limits, budgets, connection ids and the log rate limit. A budget
+//! counts bytes in memory against a limit, and wakes waiting connections when bytes are released.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -25,7 +26,7 @@ pub struct Transport {
     lane_count: AtomicUsize,
     /// Bytes of requests in flight.
     pub(super) requests: Budget,
-    /// Frames that have not arrived completely.
+    /// Bytes of frames that have not arrived completely.
     pub(super) partial: Budget,
     /// Bytes waiting to be written.
     pub(super) outbound: Budget,
@@ -134,8 +135,8 @@ impl Transport {
     }
 }
 
-/// Rate limit for log lines that peers can trigger: a fixed number between sweeps of any port. Further lines are only
-/// counted.
+/// Rate limit for log lines that peers can trigger. A fixed number is allowed between two sweeps (the periodic timeout
+/// checks of any port). Further lines are only counted.
 #[derive(Debug, Default)]
 pub(super) struct LogRateLimiter {
     written: AtomicU32,
@@ -145,7 +146,7 @@ pub(super) struct LogRateLimiter {
 impl LogRateLimiter {
     const PER_SWEEP: u32 = 20;
 
-    /// Whether the line may be written.
+    /// Counts a log line, and returns whether it may be written.
     pub(super) fn allow(&self) -> bool {
         let allowed = self.written.fetch_add(1, Ordering::Relaxed) < Self::PER_SWEEP;
         if !allowed {

@@ -29,7 +29,7 @@ pub struct NotEnoughReplicas {
     pub needed: usize,
 }
 
-/// Returns the number of followers that must acknowledge a message, or 0 if the producer need not wait.
+/// Returns the number of followers (slaves) that must acknowledge a message, or 0 if the producer need not wait.
 ///
 /// `wait_store_ok` is the producer's `WAIT` message property. `group` is known only with `enableSlaveActingMaster`, and
 /// as in Java the replica counts are checked only then.
@@ -80,9 +80,9 @@ mod tests {
         }
     }
 
-    /// Checks `needed` for a sync master. `group` is (members alive, followers in sync). `expected` is the number of
-    /// acknowledgements, or the error's (replicas in sync, replicas needed). The options come from
-    /// `options(inSyncReplicas, minInSyncReplicas, enableAutoInSyncReplicas)`.
+    /// Checks the number of acknowledgements that a sync master needs. `group` is (members alive, followers in sync).
+    /// `expected` is the number of acknowledgements, or the error's (replicas in sync, replicas needed). The options
+    /// come from `options(inSyncReplicas, minInSyncReplicas, enableAutoInSyncReplicas)`.
     fn check(options: &Replication, group: Option<(usize, usize)>, expected: Result<usize, (usize, usize)>) {
         let known = group.map(|(alive, in_sync)| ReplicaCounts { alive, in_sync });
         let actual = needed(Role::SyncMaster, options, known, true);

@@ -17,8 +17,8 @@ use std::fmt::Write as _;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
-/// Epoch numbers are seconds since this time (the start of 2020), so that the number of an epoch lost with a log's tail
-/// is not reused.
+/// The Unix time of the start of 2020. Without elections, an epoch's number is normally the count of seconds since this
+/// time, so that the number of an epoch lost with a log's tail is not reused.
 const BASE_UNIX_SECOND: i64 = 1_577_836_800;
 /// The first epoch of a log gets a random number up to this bound, which is below today's time-based numbers. A
 /// time-based number could repeat if a master's disk is replaced within a second, and the slave's old data would then

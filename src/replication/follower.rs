@@ -1,7 +1,9 @@
 //! State machine of the follower's end of a replication link. This module does no I/O.
 //!
 //! Leader and follower mean master and slave in any HA mode. The follower's handshake is the hello, and the leader's
-//! response is the welcome, which lists the leader's epochs.
+//! response is the welcome. The welcome lists the leader's epochs (the ranges of the log that each leader wrote), and
+//! its field `reign` holds the leader's term and address. A term is a Raft term or, in Controller mode, a master epoch.
+//! `Dialect` is the wire protocol: Java's, or mqcontainer's (`Ours`).
 //!
 //! ```text
 //!  Disconnected --connect--> Handshaking --welcome: compare, truncate--> Following --frame--> append, report
@@ -72,7 +74,8 @@ pub struct Follower {
     failures: u32,
     /// Offset at which the next frame must start. `None` accepts a first frame at any offset.
     next: Option<PhysicalOffset>,
-    /// End of the local log, kept until a Java leader's first frame shows that it has bytes before that offset.
+    /// End of the local log, kept until the first frame of a Java leader arrives. That frame must repeat bytes before
+    /// this offset (see `COMPARED_BYTES`).
     overlap_end: Option<PhysicalOffset>,
     /// Whether a frame has arrived on this link.
     has_received_frame: bool,
@@ -196,7 +199,8 @@ impl Follower {
         self.overlap_end = Some(log.end);
     }
 
-    /// Checks and records the header of a received frame.
+    /// Checks and records the header of a received frame. A frame that only carries the master's confirm offset
+    /// (`header.confirms()`) needs no check.
     ///
     /// # Errors
     /// Returns the reason why the link must be closed.

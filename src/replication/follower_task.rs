@@ -1,6 +1,10 @@
 //! The follower's replication task: connects to the leader, passes received data to the broker, and reports the
-//! broker's offset. Leader and follower mean master and slave in any HA mode. The hello is the follower's handshake,
-//! and the welcome is the leader's response.
+//! broker's offset.
+//!
+//! Leader and follower mean master and slave in any HA mode. The hello is the follower's handshake, and the welcome is
+//! the leader's response. The welcome lists the leader's epochs (the ranges of the log that each leader wrote), and its
+//! field `reign` holds the leader's term and address. `Dialect` is the wire protocol: Java's, or mqcontainer's (`Ours`,
+//! also called native).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,9 @@
 //! The leader's replication task: accepts followers, sends them the log, and reports their offsets to the broker.
-//! Leader and follower mean master and slave in any HA mode. The hello is a follower's handshake, and the welcome is
-//! the leader's response. A session is the leader's side of one link.
+//!
+//! Leader and follower mean master and slave in any HA mode. A session is the leader's side of one link. The hello is a
+//! follower's handshake, and the welcome is the leader's response, whose field `reign` holds the leader's term and
+//! address. `Dialect` is the wire protocol: Java's, or mqcontainer's (`Ours`, also called native). `auto_switch` is
+//! Java's protocol in Controller mode (AutoSwitchHA).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -61,7 +64,7 @@ pub struct LeaderTask {
     pub env: Env,
     /// Read access to the commit log.
     pub view: View,
-    /// Blocking pool share for reading parts of the log that are not in memory.
+    /// This broker's quota of the blocking thread pool, for reading parts of the log that are not in memory.
     pub share: PoolShare,
     /// The state of the log, as published by the broker.
     pub log: watch::Receiver<LogState>,
@@ -146,8 +149,9 @@ impl LeaderTask {
         }
     }
 
-    /// Returns whether new connections may start a handshake. A DLedger member that is not the leader has no use for a
-    /// follower's hello.
+    /// Returns whether new connections may start a handshake. A master without a term always lets them, because it
+    /// learns of its slaves from their hellos before it accepts them. A DLedger member that is not the leader has no
+    /// use for a follower's hello.
     fn accepts_connections(&self) -> bool {
         let log = self.log.borrow();
         log.accepts_followers || log.term.is_none()

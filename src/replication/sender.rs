@@ -1,8 +1,12 @@
 //! State machine of the leader's end of a replication link: decides what to send next and validates reports. This
 //! module does no I/O.
 //!
+//! Leader and follower mean master and slave in any HA mode. A report is the offset up to which the follower has the
+//! log. An epoch is the range of the log that one leader wrote. `Dialect` is the wire protocol: Java's, or
+//! mqcontainer's (`Ours`).
+//!
 //! ```text
-//!             first report                      further reports
+//!              first report                      further reports
 //! waiting ----------------------> streaming -------------------> acknowledged offset
 //!    | idle timeout: close            | step: read and send | heartbeat | wait
 //! ```
@@ -287,8 +291,8 @@ impl Sender {
         if end > log.end || end.0 < 0 {
             return Err(LinkCloseReason::FollowerAhead { follower: end, leader: log.end });
         }
-        // The first frame's offset tells the member where to resync from. A member running an older release closes the
-        // link instead.
+        // A follower in a term is not rejected: the first frame's offset tells it where to resync from. A follower
+        // running an older release closes the link instead.
         if end < log.first && self.term.is_some() {
             return Ok(log.first);
         }
@@ -347,7 +351,8 @@ impl Sender {
         (log.term == self.term && end > self.confirmed.0).then_some(end)
     }
 
-    /// Returns the header of a frame that updates the follower's confirm offset, if one is due now.
+    /// Returns the header of a frame that updates the follower's confirm offset, if one is due now, and records the
+    /// update as sent.
     pub fn confirmation(&mut self, now: Moment, log: &LogState) -> Option<TransferHeader> {
         let end =
             self.pending_confirm_offset(log).filter(|_| now.since(self.confirmed.1) >= CONFIRM_INTERVAL_MILLIS)?;

@@ -70,7 +70,8 @@ pub enum Error {
         /// The marker file (`give-way`) that an operator creates to make the broker resync from another one.
         resync_marker: PathBuf,
     },
-    /// The quarantine directory holds too many logs. An operator must review and remove some.
+    /// The quarantine directory, which keeps log data that a replica discarded in order to resync, holds too many logs.
+    /// An operator must review and remove some.
     #[error("{} holds {kept} quarantined logs: inspect them and remove those that are no longer needed", path.display())]
     QuarantineFull {
         /// The quarantine directory.
@@ -160,10 +161,10 @@ pub enum AppendError {
     /// The store is stopping and accepts no more writes.
     #[error("the store is stopping")]
     Stopping,
-    /// The store is a follower, and only the master accepts messages.
+    /// The store is a follower (its broker is a slave), and only the master accepts messages.
     #[error("this broker replicates its master's log: send to the master")]
     NotLeading,
-    /// Replicated bytes were passed to a store that is the leader.
+    /// Replicated bytes were passed to a store that is the leader (its broker is the master).
     #[error("this broker accepts messages itself and does not replicate a master's log")]
     NotFollowing,
     /// The log is being truncated, or one of its files is being created. The caller can retry shortly.
@@ -193,7 +194,7 @@ pub enum AppendError {
         /// The end of the log.
         end: PhysicalOffset,
     },
-    /// The truncation would remove data that the group has committed.
+    /// The truncation would remove data that the replication group (the master and its replicas) has committed.
     #[error(
         "the log would be truncated to {to}, but its group has committed everything below {committed}: one of the \
          members has lost committed messages; this one keeps them and stops"

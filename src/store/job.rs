@@ -2,7 +2,8 @@
 //! blocking is allowed and passes the result back.
 //!
 //! A queue's tail is its newest entries (units), which are in memory and not yet in a file. A segment is one commit log
-//! file.
+//! file, and its base is the offset at which it starts. Dispatch adds commit log records to the consume queues and the
+//! index.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -58,7 +59,8 @@ pub(super) enum Work {
     SyncLog {
         from: PhysicalOffset,
         to: PhysicalOffset,
-        /// Whether to save `to` in the `durable` file afterwards.
+        /// Whether to save `to` afterwards in the `durable` file, which tells recovery how much of the log is certainly
+        /// on disk.
         saves_durable: bool,
     },
     /// Create a commit log file before it is needed.
@@ -81,7 +83,8 @@ pub(super) enum Work {
     SaveQueueEnds { position: PhysicalOffset },
     /// Scan the undispatched records for the next offset of each queue.
     ScanNextOffsets { from: PhysicalOffset, to: PhysicalOffset, deleted: HashMap<String, PhysicalOffset> },
-    /// Copy the end of the log to the quarantine directory before a truncation.
+    /// Copy the end of the log to the quarantine directory before a truncation, so that an operator can still recover
+    /// the discarded messages.
     Quarantine { from: PhysicalOffset, dir: PathBuf },
     /// Truncate the log.
     Truncate { to: PhysicalOffset, checkpoint: Checkpoint },
@@ -271,8 +274,8 @@ impl WriteTails {
     }
 }
 
-/// Writes the selected tails. The entries are also freed here, because doing that for forty thousand queues would stall
-/// the owner's task.
+/// Writes the selected tails. The written entries are also freed here, because doing that for forty thousand queues
+/// would stall the task that owns the store.
 fn write_queues(
     shared: &Shared,
     disk: &dyn Disk,

@@ -90,7 +90,7 @@ pub struct Append {
     pub messages: SmallVec<[NewMessage; 1]>,
 }
 
-/// One item of a batch passed to `Store::append_entries`.
+/// One item of a batch passed to `Store::append_entries`. It is unrelated to a consume queue entry.
 #[derive(Clone, Copy, Debug)]
 pub enum Entry<'a> {
     /// New messages for any queues.

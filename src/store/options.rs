@@ -19,13 +19,15 @@ pub struct Options {
     pub physical_memory_bytes: u64,
     /// Files of this store that may be open at a time.
     pub open_files_max: usize,
-    /// Set if the log belongs to a replication group that commits records; the value says where the initial commit
-    /// offset comes from. Neither the running store nor recovery then dispatches beyond the commit offset, except for
-    /// records that were already readable.
+    /// Set if the log belongs to a replication group that commits records: the group's members agree on a commit
+    /// offset, below which enough replicas hold the log. The value says where the initial commit offset comes from.
+    /// Neither the running store nor recovery then makes records beyond the commit offset readable, except those that
+    /// were readable already.
     pub commits: Option<CommitOffsetSource>,
     /// Whether committed data may still be truncated, because a Controller may elect a replica that lacks it.
     pub revocable_commits: bool,
-    /// Whether the store is resyncing from another broker. Its commit log may then be missing even though queues exist.
+    /// Whether the store is resyncing: it has discarded its log in order to replicate it afresh from another broker.
+    /// Its commit log may then be missing even though queues exist.
     pub is_resyncing: bool,
     /// The owning broker, and a random number. If the directory is new or was copied, the number becomes the id that
     /// identifies this replica in the ownership marker. `None` for a store without an owner yet.

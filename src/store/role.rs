@@ -18,10 +18,10 @@ use crate::protocol::record::BodyCrc;
 
 /// The source of the log's records.
 pub(super) enum Role {
-    /// This store assigns physical and queue offsets. Records before `from` may have offsets assigned by a former
-    /// master.
+    /// This store assigns physical and queue offsets. It became leader when the log ended at `from`, so earlier records
+    /// may have offsets assigned by a former master.
     Leading { from: PhysicalOffset },
-    /// This store replicates a master's log.
+    /// This store replicates a master's log. `stream` collects the received bytes into whole records.
     Following { stream: ReplicaStream, promotion: Promotion },
 }
 
@@ -93,7 +93,8 @@ impl Store {
         }
     }
 
-    /// Returns the job that scans the undispatched records for a promotion, if one should start now.
+    /// Starts the scan of the undispatched records if a promotion is waiting for it, and returns the work for its job.
+    /// A record is undispatched until it has been added to its consume queue.
     pub(super) fn offset_scan_work(&mut self) -> Option<Work> {
         if self.is_truncating() || self.maintenance.is_scanning_offsets {
             return None;

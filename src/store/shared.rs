@@ -37,7 +37,8 @@ pub(super) struct Shared {
     /// Deleted topics whose messages are still in the log.
     pub(super) deleted_topics: DeletedTopics,
     pub(super) tombstones: Tombstones,
-    /// Copies of the owner's flushed and dispatched offsets, for other tasks.
+    /// Copies of the store's flushed and dispatched offsets, for other tasks. Records below the dispatched offset are
+    /// in their consume queues and can be read.
     pub(super) flushed: AtomicI64,
     pub(super) dispatched: AtomicI64,
     /// End of the log after recovery. Data below it was written by earlier runs and comes from the disk.
@@ -48,11 +49,13 @@ pub(super) struct Shared {
     disks: Mutex<Disks>,
     /// Whether the last write of the log found no space, or the disk is too full for more.
     pub(super) is_full: AtomicBool,
-    /// The log positions up to which sends and pending work may be written. They are copies of the owner's
+    /// The log offsets up to which the disk space limits allow writes: one for producers' sends, and one for pending
+    /// work, such as the delivery of delayed messages. They are copies of the owning task's
     /// [`super::retention::disk_limits::ByteLimits`].
     pub(super) sends_until: AtomicI64,
     pub(super) pending_until: AtomicI64,
-    /// The offset below which retention waits for needed records to be appended again, or 0 if it is not waiting.
+    /// The offset below which retention wants to delete the log, while it waits for records there that are still
+    /// needed, such as undelivered delayed messages, to be appended again. It is 0 if retention is not waiting.
     pub(super) expiring_before: AtomicI64,
 }
 

@@ -1,5 +1,10 @@
 //! The `Store` type, through which the owning task writes. It does the non-blocking work itself and schedules the rest
 //! as jobs.
+//!
+//! Three offsets of the commit log recur here. `written` is its end. Records below `confirmed` are flushed or committed
+//! as far as the configuration requires. Records below `dispatched` are in their consume queues and can be read. A
+//! queue's tail is its newest entries (units), which are still in memory. A store leads if its broker is a master, and
+//! follows otherwise.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -163,7 +168,7 @@ impl Store {
         self.first_lost
     }
 
-    /// Rejects all appends until [`Store::epoch_saved`]. Used by a master that started without disk space to save its
+    /// Rejects all appends until `Store::on_epoch_saved`. Used by a master that started without disk space to save its
     /// new epoch, the number of its period as master.
     pub fn await_epoch(&mut self) {
         self.awaits_epoch = true;
@@ -327,7 +332,8 @@ impl Store {
         self.retained_from = position;
     }
 
-    /// Returns the jobs to start now. Run each once and pass its result to [`Store::complete`].
+    /// Returns the jobs to start now and marks them as running. Run each once and pass its result to
+    /// [`Store::complete`].
     pub fn jobs(&mut self, now: Now) -> Vec<Job> {
         let steady = now.steady;
         let mut jobs = Vec::new();
@@ -566,7 +572,8 @@ impl Store {
     }
 
     /// Returns the last job, which writes and fsyncs everything, saves the checkpoint and releases the lock. It removes
-    /// `abort` only if nothing failed and all confirmed messages are in their queues. No other job may be running.
+    /// the `abort` file, whose presence signals a crash to the next start, only if nothing failed and all confirmed
+    /// messages are in their queues. No other job may be running.
     pub fn stopping(&mut self, now: Now) -> Job {
         self.stopping = true;
         let healthy = self.poisoned.is_none();

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::locks::LockedQueue;
 use crate::protocol::body::lock::LockRequest;
 
-/// Votes in progress, keyed by the request that waits for the outcome.
+/// Votes in progress. The key `K` identifies the client's request that waits for the outcome.
 #[derive(Debug)]
 pub struct LockVotes<K> {
     pending: BTreeMap<K, LockVote>,

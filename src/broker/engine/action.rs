@@ -2,7 +2,8 @@
 //! in the order in which they were produced.
 //!
 //! A `then` field says what to do with the action's result. A reader is a task that reads the store outside the
-//! broker's actor.
+//! broker's actor. The fast path is a cheaper way to handle ordinary sends. An epoch or a term is the period of one
+//! master or leader, and a pre-online broker is still catching up and is not yet registered with the NameServers.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -248,7 +249,8 @@ pub enum Action {
         /// The max offset of each queue.
         ends: QueueEnds,
     },
-    /// Discards the offsets set by `AdoptQueueEnds`, because they belong to a different commit log.
+    /// Discards the offsets set by `AdoptQueueEnds`, because they belong to a different commit log. A queue's "end" is
+    /// its max offset.
     ClearQueueEnds,
     /// Forwards a message that this slave may not store to another master (Java: `EscapeBridge`). The result is
     /// `Event::Escaped`.

@@ -124,7 +124,7 @@ pub struct Core {
     pub(crate) unique_ids: UniqueIds,
     /// The round-robin counter for sends that let the broker choose the queue.
     pub(crate) next_queue_index: i32,
-    /// Counts the changes of the configuration.
+    /// The version of the configuration, which advances with each runtime change.
     pub(crate) config_version: DataVersion,
     /// The reason why the store has failed, if it has.
     pub(crate) store_failure: Option<String>,
@@ -151,7 +151,8 @@ impl Core {
         let mut offsets = offsets.map_err(in_file(ConfigFile::offsets(&config.store)))?.unwrap_or_default();
         offsets.set_separate_lmq_table(config.store.lmq);
         if config.dledger.is_none() {
-            // The file may still hold a log position from when this store belonged to a DLedger member.
+            // The file may still hold the commit log position of its offsets, from when this store belonged to a
+            // DLedger member. Only DLedger members use that position.
             offsets.set_log_position(None);
         }
         let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(in_file(ConfigFile::RequestModes))?;
@@ -558,7 +559,8 @@ impl Core {
         self.ha.log.epoch_log.on_write_finished(self.turn.time.steady, result.is_ok());
     }
 
-    /// Records the store failure and fails all responses that wait for a flush, which will never happen.
+    /// Records the store failure, and fails all responses that wait for durability, because the log will never be
+    /// flushed again.
     fn on_store_failed(&mut self, now: Millis, reason: &str, actions: &mut Vec<Action>) {
         self.store_failure = Some(reason.to_owned());
         self.raft_event(now, raft::Event::DiskFailed { reason: reason.to_owned() }, actions);

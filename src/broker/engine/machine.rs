@@ -10,10 +10,12 @@
 //! ```
 //!
 //! The owner of a machine (the actor, a test or a simulator) supplies inputs and carries out external actions
-//! ([`Host`]). No owner depends on the order above.
+//! ([`Host`]). No owner depends on the order above. The fast path is a cheaper way to handle ordinary sends, whose
+//! decoding is prepared outside the turn. The field `core.turn` is the context that handlers share: time, configuration
+//! and role.
 //!
-//! The machine also tells retention what to keep: `pin_from` keeps the log that POP still needs, and `retain_from`
-//! keeps the metadata changes that are not yet saved to a file.
+//! The machine also tells retention what to keep: `Store::pin_from` keeps the log that POP still needs, and
+//! `Store::retain_from` keeps the metadata changes that are not yet saved to a file.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -73,7 +75,7 @@ pub trait Host {
     }
     /// Writes a metadata file atomically and reports completion as [`Event::Persisted`].
     fn persist(&mut self, file: ConfigFile, content: Vec<u8>, pre_persist: Option<PrePersistHook>);
-    /// Runs a store job and reports completion as [`Input::Job`].
+    /// Runs a store job (disk work such as a flush or a file deletion) and reports completion as [`Input::Job`].
     fn submit_job(&mut self, job: Job);
 }
 
@@ -125,7 +127,8 @@ impl Inputs {
         }
     }
 
-    /// Adds a request for which another task has already run `FastPathSend::prepare`.
+    /// Adds a request for which `FastPathSend::prepare` has already run, normally on the connection's task. `fast_path`
+    /// is `None` if the request must take the general path.
     pub fn push_prepared(&mut self, request: Event, fast_path: Option<Box<FastPathSend>>) {
         self.client_events.push_back((request, fast_path));
     }

@@ -1,4 +1,4 @@
-//! Request identifiers, their senders, and the success responses that all features share.
+//! Request identifiers, the senders of requests, and the success responses that all handlers share.
 
 use std::net::SocketAddr;
 

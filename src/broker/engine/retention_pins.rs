@@ -37,7 +37,8 @@ impl Leadership {
 }
 
 impl AfterAppend {
-    /// Returns the priority, which determines how full the disk may be for the append to be accepted.
+    /// Returns the priority, which determines how full the disk may be for the append to be accepted. New sends
+    /// (`Send`) are rejected first, then the completion of accepted work (`Pending`), and last `Essential` records.
     pub(crate) fn priority(&self) -> Priority {
         match self {
             // `Core::on_timers_due` has checked the space for the whole batch.

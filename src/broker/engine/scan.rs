@@ -11,7 +11,8 @@ use crate::store::{ReadError, ReadMode, View};
 
 use super::event::Event;
 
-/// A read that runs outside the turn. Scans may finish out of order, and after the broker's role has changed.
+/// A store read that runs outside the broker's actor. Scans may finish out of order, and after the broker's role has
+/// changed.
 pub trait Scan: Debug + Send + Sync {
     /// Reads the store and returns the event for the core. After [`ReadError::WouldBlock`] it is called again in
     /// blocking mode.

@@ -2,7 +2,8 @@
 //!
 //! Clients derive the names of retry topics, and the names are ambiguous: `%RETRY%a_b_c` holds the POP retries of group
 //! `a` for topic `b_c`, those of group `a_b` for topic `c`, and the pull retries of group `a_b_c`. Each group has its
-//! own offsets in such a topic and skips the records of the others.
+//! own offsets in such a topic and skips the records of the others. The group that the topic is named after (here
+//! `a_b_c`) is called its pull group.
 //!
 //! A group also skips the retries that an admin operation has discarded. A [`Discard`] identifies them by the end of
 //! the log at that moment. It is an attribute of the retry topic, so it is saved and replicated with the topic table in
@@ -44,7 +45,7 @@ pub struct Discard {
     /// Only retries stored before this commit log offset are discarded.
     pub end: PhysicalOffset,
     /// Only retries stored no later than this time are discarded. After a failover has truncated the log, newer records
-    /// may be stored before `end`.
+    /// may be stored before `log_end`.
     pub time: Millis,
 }
 

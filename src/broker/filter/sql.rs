@@ -59,7 +59,7 @@ impl SqlSearch {
         SqlSearch { filter, messages_left: SKIPPED_MESSAGES_MAX, deadline }
     }
 
-    /// Counts skipped messages and returns whether the search may continue.
+    /// Adds `messages` to the number of skipped messages, and returns whether the search may continue.
     pub fn skip(&mut self, now: Moment, messages: i64) -> bool {
         self.messages_left -= messages;
         self.messages_left > 0 && now < self.deadline
@@ -104,7 +104,8 @@ impl SqlSearch {
             };
             let next = self.filter_batch(&batch, from, &mut budget, &mut records, &mut lengths)?;
             let read = ReadResult { next, ..batch.read };
-            // Stop at half of `max_matches`, because further reads would each fetch only a few messages.
+            // Stop at half of `max_matches`, because each further read is limited to the missing number of matches and
+            // would fetch only a few messages.
             let is_enough = lengths.len() * 2 >= max_matches || records.len() >= READ_BYTES_TARGET;
             if is_enough || budget.is_spent() || read.next - start >= messages_max {
                 return Ok(filtered_batch(read, records, lengths));

@@ -2,7 +2,8 @@
 //! measuring time.
 //!
 //! Each message has a property `shop`, and the filters compare it with `TERMS` values. The `true` passed to
-//! `send_together` allows the send fast path. Response code 23 is SUBSCRIPTION_PARSE_FAILED.
+//! `send_together` allows the send fast path. A "held" request is a long poll that was suspended before the messages
+//! arrived. Response code 23 is SUBSCRIPTION_PARSE_FAILED.
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::filter::budget::FilterBudget;

@@ -33,7 +33,8 @@ use controller_mode::Replica;
 use replication::catch_up::CatchUp;
 use replication::queue_ends::QueueEndsFetcher;
 
-/// The high availability state of a broker: its role among the brokers of the same name, and its replication.
+/// The high availability state of a broker: its role among the brokers of the same name, and its replication. Every
+/// broker has one, whether it is a master or a slave.
 #[derive(Debug)]
 pub struct Leadership {
     /// The pre-online and acting master state of a broker whose role comes from its configuration.

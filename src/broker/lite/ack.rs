@@ -6,7 +6,8 @@
 //!
 //! A *lease* is the in-memory record of a delivered batch that is not fully acknowledged. A handle is *inherited* if it
 //! was issued before the last restart or failover, so that no lease exists for it. A queue's *serial* number changes
-//! when the queue is deleted and recreated.
+//! when the queue is deleted and recreated. A `pair` is a lite topic's queue name with a consumer group, and a `Scan`
+//! is a store read that runs outside the broker's actor.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Topic and group attributes that configure lite topics, and the choice of a message's lite queue.
+//!
+//! Lite topics live under a *parent* topic, which has `message.type=LITE`. A group is *bound* to one parent by
+//! `lite.bind.topic`. Each lite topic is stored as one queue, whose name combines the names of the parent and the lite
+//! topic.
 
 use std::sync::Arc;
 

@@ -3,7 +3,8 @@
 //!
 //! Only the master looks for expired lite topics, in a periodic *sweep*. It does not delete them directly. It writes
 //! the decision to the journal (an internal topic, see `journal.rs`), and every replica applies it from there
-//! (`store/consume_queue/lite_deletions.rs`).
+//! (`store/consume_queue/lite_deletions.rs`). `generation` changes with the broker's role, so that the result of an
+//! earlier sweep can be ignored.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, ReadError, ReadMode
 
 /// The maximum number of queues that one sweep deletes.
 const EXPIRED_MAX: usize = 1_000;
-/// The longest pause before the next sweep after a sweep has reached `EXPIRED_MAX`.
+/// The longest pause before the next sweep after a sweep has reached `EXPIRED_PER_SWEEP_MAX`.
 const BACKLOG_PAUSE_MILLIS: i64 = 10_000;
 
 /// The schedule of the master's sweeps for expired lite topics.
@@ -26,8 +27,8 @@ pub(super) struct SweepSchedule {
     is_running: bool,
 }
 
-/// A queue that a sweep found to be expired. `serial` changes if the queue is recreated, and `end` is its max offset at
-/// the time of the sweep.
+/// A queue that a sweep found to be expired. `serial` changes if the queue is recreated, and `max_offset` is as of the
+/// sweep.
 #[derive(Debug)]
 pub(super) struct ExpiredQueue {
     queue: Arc<str>,

@@ -10,6 +10,9 @@
 //! offset of a lite topic that was deleted and has restarted at 0. That offset would skip the new messages. The table
 //! therefore also stores how many deletion records it reflects, as the offset of [`LITE_JOURNAL_GROUP`]. No message is
 //! delivered until the remaining records are replayed.
+//!
+//! A broker *serves* while it delivers messages, as the master or an acting master. `generation` changes whenever it
+//! starts or stops serving, so that the results of earlier reads can be ignored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -60,8 +60,7 @@ use crate::store::{Append, LITE_QUEUE};
 pub struct Lite {
     /// Whether the broker delivers messages, as the master or as an acting master.
     is_serving: bool,
-    /// Incremented whenever `is_serving` changes, so that results of earlier reads can be ignored. It is unrelated to
-    /// the Raft term.
+    /// Incremented whenever `is_serving` changes, so that results of earlier reads can be ignored.
     term: u64,
     journal: journal::Journal,
     subscriptions: subscriptions::Subscriptions,
@@ -97,7 +96,8 @@ impl Lite {
         [poll, self.leases.next_deadline(), self.journal.next_deadline()].into_iter().flatten().min()
     }
 
-    /// Discards the in-memory state and increments `term`. Called when the broker starts or stops serving consumers.
+    /// Discards the in-memory state and increments `generation`. Called when the broker starts or stops serving
+    /// consumers.
     fn begin_term(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
         self.release_requests(context, None);
         let mut clock = self.leases.clock;
@@ -170,7 +170,7 @@ enum ReadOutcome {
     InheritedAck(ack::InheritedAck, Result<bool, String>),
     Subscription(subscription_ctl::SubscriptionRequest),
     Reset(OffsetSearch, Result<offset_reset::ResolvedOffsets, String>),
-    // The first field of `Expired`, `Replayed` and `Listed` is the term in which the read was started.
+    // The first field of `Expired`, `Replayed` and `Listed` is the value of `Lite::generation` when the read started.
     Expired(u64, Vec<expiry::ExpiredQueue>),
     Replayed(u64, Result<journal::ReplayBatch, String>),
     Listed(u64, TopicGroup, subscriptions::Queues),

@@ -1,5 +1,8 @@
 //! Offset resets in lite topics, requested by a subscription's offset option or by an administrator for all lite topics
-//! of a parent.
+//! of a parent topic.
+//!
+//! Each lite topic is one queue. A `pair` is such a queue's name with a consumer group, and a *lease* records the
+//! pair's in-flight messages. A `Scan` is a store read that runs outside the broker's actor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,8 +25,8 @@ const FROM_FIRST: i64 = 1;
 const FROM_END: i64 = 2;
 pub(super) const RESET_TO_FIRST: OffsetOption = OffsetOption { kind: OffsetKind::Policy, value: FROM_FIRST };
 
-/// An offset that was looked up by timestamp. It is invalid if the queue has been recreated since, which `serial`
-/// detects.
+/// An offset that was looked up by timestamp. It is invalid if the queue has been recreated since, which changes the
+/// queue's `serial` number.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ResolvedOffset {
     serial: u64,

@@ -154,8 +154,8 @@ impl Scan for LeasedRead {
 }
 
 impl Lite {
-    /// Registers a new poll. If it repeats the ID of an attempt whose response was lost, those messages are delivered
-    /// again.
+    /// Registers a new poll. If it has the same `attemptId` as the client's last poll, that poll's response was lost,
+    /// and its messages are delivered again.
     pub(super) fn poll(&mut self, context: &mut LiteContext<'_>, consumer: LiteConsumer, poll: LitePoll) {
         let now = context.turn.time;
         if let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer) {

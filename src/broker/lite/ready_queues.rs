@@ -63,7 +63,8 @@ impl ReadyQueues {
 }
 
 /// Lists the lite topics of a parent for a wildcard group. There may be a million, so this runs outside the broker's
-/// actor. `term` is the value of `Lite::term` when the listing started.
+/// actor. `generation` is the value of `Lite::generation` when the listing started, so that a result from before a role
+/// change can be ignored.
 #[derive(Debug)]
 pub(super) struct WildcardListing {
     pub(super) term: u64,

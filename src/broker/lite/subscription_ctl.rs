@@ -1,6 +1,9 @@
 //! LITE_SUBSCRIPTION_CTL (200071): subscribing to and unsubscribing from lite topics (Java:
 //! `LiteSubscriptionCtlProcessor`).
 //!
+//! PARTIAL_ADD and PARTIAL_REMOVE change single subscriptions. COMPLETE_ADD is the full subscription list that a client
+//! sends periodically, and COMPLETE_REMOVE ends all its subscriptions. Each lite topic is stored as one queue.
+//!
 //! In an exclusive group, a new subscriber of a lite topic *evicts* the previous one. Evictions are recorded in the
 //! *journal*, an internal topic (`journal.rs`), so requests wait until it has been replayed.
 

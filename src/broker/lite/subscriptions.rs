@@ -36,7 +36,8 @@ pub(super) struct Subscriber {
     pub(super) attempt: Option<PollAttempt>,
 }
 
-/// A client's last poll that received messages, and the queues that they came from.
+/// A client's last poll that received messages, and the queues that they came from. A client repeats the `attempt_id`
+/// if it did not receive the response.
 pub(super) struct PollAttempt {
     pub(super) id: String,
     pub(super) poll_id: RequestId,

@@ -94,7 +94,7 @@ pub fn alter(current: Option<&Attributes>, changes: &Attributes) -> Result<Attri
     apply(TOPIC_ATTRIBUTES, current, changes)
 }
 
-/// Returns a group's attributes after applying `changes`, by the same rules as `alter`.
+/// Returns a group's attributes after applying `changes`, by the same rules as `alter_topic`.
 pub(super) fn alter_group(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     apply(GROUP_ATTRIBUTES, current, changes)
 }

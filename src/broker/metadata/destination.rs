@@ -1,7 +1,8 @@
 //! Destination queue of a delayed, timer or half message that is ready for delivery. Its topic may have lost queues or
 //! been deleted since the message was sent.
 //!
-//! A tombstone is the commit log record that marks the deletion of a topic.
+//! A tombstone is the commit log record that marks the deletion of a topic. The store applies it when it dispatches
+//! that record to the consume queues. `Turn` is the context of the broker's current batch of requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,8 +37,8 @@ impl PendingTombstones {
         self.ends.values().flatten().max().copied().unwrap_or_default()
     }
 
-    /// Returns whether an undispatched tombstone of `topic` follows `position`. Allows for the log having been
-    /// truncated below the tombstone's end.
+    /// Returns whether an undispatched tombstone of `topic` follows `position`. If the log was truncated below the
+    /// tombstone's end, the end of the log is used instead.
     fn is_pending(&self, turn: &Turn, topic: &str, position: PhysicalOffset) -> bool {
         let is_ahead = |end: PhysicalOffset| position.max(turn.view.dispatched()) < end.min(turn.view.log_range().1);
         self.ends.get(topic).is_some_and(|end| end.is_none_or(is_ahead))

@@ -1,4 +1,7 @@
 //! Consumer groups and their settings (Java: `SubscriptionGroupManager`, `subscriptionGroup.json`).
+//!
+//! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. It also records
+//! updates that change nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

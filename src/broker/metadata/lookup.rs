@@ -1,4 +1,7 @@
-//! Topic and group lookups for request handlers, which return the client's error if the entry is missing.
+//! Topic and group lookups for request handlers. If an entry is missing, they return the error to send to the client.
+//!
+//! `Catalogue` holds the topic and group tables. `Turn` is the context of the broker's current batch of requests: its
+//! time, configuration, role and view of the store.
 
 use std::sync::Arc;
 
@@ -72,7 +75,8 @@ impl Catalogue {
         }
     }
 
-    /// Returns whether a deletion of the topic is in progress.
+    /// Returns whether a deletion of the topic is in progress: in a DLedger group, its record has not been dispatched
+    /// yet.
     #[must_use]
     pub fn is_being_deleted(&self, turn: &Turn, topic: &str) -> bool {
         let being_deleted = &self.uncommitted.being_deleted;

@@ -43,7 +43,7 @@ use crate::broker::engine::request::RequestId;
 use crate::config::Change;
 use crate::protocol::command::Command;
 
-/// Topics, groups and their changes.
+/// The broker's topic and group tables, and the bookkeeping for changes to them.
 #[derive(Debug)]
 pub struct Catalogue {
     /// `topics.json`.
@@ -52,13 +52,14 @@ pub struct Catalogue {
     pub groups: Groups,
     /// Changes that the DLedger group has not committed yet.
     pub uncommitted: UncommittedChanges,
-    /// Latency of the admin requests that create topics and groups.
+    /// Latency of the admin requests that create or update topics and groups.
     pub creation_latency: CreationLatency,
     /// Topic deletions whose tombstones (the commit log records that mark them) may not have been dispatched yet.
     pub tombstones: PendingTombstones,
 }
 
-/// An operation that the code for writing the metadata and configuration files asks the broker to perform.
+/// An action that the write scheduling in `persistence.rs` and `broker_config_file.rs`, which does no I/O itself,
+/// returns for the broker to perform.
 #[derive(Debug)]
 pub enum MetadataEffect {
     /// Respond to a request.

@@ -84,7 +84,8 @@ impl Persistence {
         None
     }
 
-    /// Returns whether a write of the file is in progress, awaited or to be retried.
+    /// Returns whether the file has an unfinished write: one that is in progress, that a request waits for, or that
+    /// failed and will be retried.
     #[must_use]
     pub fn is_writing(&self, file: ConfigFile) -> bool {
         self.files

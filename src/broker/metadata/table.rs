@@ -99,8 +99,8 @@ pub trait Table {
         self.to_json()
     }
 
-    /// Switches to DLedger mode, in which changes must be committed. Caps the committed position at `end`, because the
-    /// table cannot contain changes from beyond the end of the log.
+    /// Switches to DLedger mode, in which changes must be committed. Caps the committed position at `end`, the end of
+    /// the commit log, because the table cannot contain changes from beyond it.
     fn enable_undo_log(&mut self, end: PhysicalOffset) {
         let VersionState { undo_log, version, .. } = self.version_state_mut();
         undo_log.enable();
@@ -117,7 +117,7 @@ pub trait Table {
         self.version_state().undo_log.is_fully_committed()
     }
 
-    /// Returns the changes that still have to be appended to the commit log, oldest first.
+    /// Returns the changes that still have to be appended to the commit log, oldest first, and marks them as written.
     fn take_unwritten(&mut self) -> Vec<EntryChange<Self::Entry>> {
         let undo_log = &mut self.version_state_mut().undo_log;
         if undo_log.has_unwritten() { undo_log.take_unwritten() } else { Vec::new() }

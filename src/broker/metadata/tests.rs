@@ -1,7 +1,11 @@
 //! Tests of how deleting a topic or reducing its queues affects its timers, delayed messages and open transactions.
 //!
 //! Each message body is one letter, and `bodies` concatenates the bodies in a topic. `prepare` sends a half message,
-//! `end` ends its transaction, and `wait` advances the time by seconds. Response code 604 is ILLEGAL_OPERATION.
+//! `end` ends its transaction, `resume` requests that its check-backs resume, and `ids` concatenates the ids of the
+//! checked transactions. Response code 0 is SUCCESS and 604 is ILLEGAL_OPERATION.
+//!
+//! A tombstone is the commit log record that marks the deletion of a topic. A turn is one batch of requests. A message
+//! is "copied forward" when retention re-appends it because its commit log file expires.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;

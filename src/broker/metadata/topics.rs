@@ -1,4 +1,7 @@
 //! The topics of a broker (Java: `TopicConfigManager`, `topics.json`).
+//!
+//! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. It also records
+//! updates that change nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -12,7 +12,8 @@ use crate::protocol::ids::PhysicalOffset;
 /// Maximum number of uncommitted changes. It equals the limit for uncommitted messages.
 const CHANGES_MAX: usize = 10_000;
 
-/// An uncommitted change whose record is in the commit log or about to be appended.
+/// An uncommitted change whose record is in the commit log or about to be appended. `sequence` numbers the changes of
+/// this member. `is_topic` is false for a change of a group, and `deleted_topic` is set if the change deletes a topic.
 #[derive(Debug)]
 pub struct PendingChange {
     pub(in crate::broker) sequence: u64,
@@ -34,21 +35,22 @@ pub struct UnsavedChanges {
 /// A DLedger member's bookkeeping for changes to the topic and group tables.
 #[derive(Debug, Default)]
 pub struct UncommittedChanges {
-    /// Responses that wait for the changes made by the current event to be committed.
+    /// Responses that wait for the commit of the changes made by the event (for example, a request) that the broker is
+    /// handling now.
     pub(in crate::broker) responses: Vec<(RequestId, Command)>,
     pub(in crate::broker) next_sequence: u64,
     /// Changes that are not committed, in log order.
     pub(in crate::broker) pending: VecDeque<PendingChange>,
     /// Topics being deleted. Each accepts no messages until the log is dispatched up to the given offset.
     pub(in crate::broker) being_deleted: BTreeMap<Arc<str>, PhysicalOffset>,
-    /// The end of the log inherited from a non-DLedger master. Earlier messages may belong to topics that are in no
-    /// table.
+    /// The end of the log inherited from a non-DLedger master. Messages before it may belong to topics that are missing
+    /// from the topic table.
     pub(in crate::broker) inherited_log_end: Option<PhysicalOffset>,
     /// Inherited topics that have since been deleted. Dispatching their old messages must not recreate them.
     pub(in crate::broker) deleted_inherited_topics: BTreeSet<Arc<str>>,
     pub(in crate::broker) unsaved_topics: UnsavedChanges,
     pub(in crate::broker) unsaved_groups: UnsavedChanges,
-    /// The tables that this member has adopted from a leader since it started.
+    /// The tables that this member has replaced with a leader's copy since it started.
     pub(in crate::broker) copied: BTreeSet<ConfigFile>,
 }
 

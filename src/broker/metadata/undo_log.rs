@@ -22,7 +22,7 @@ pub struct EntryChange<V> {
 /// The uncommitted changes of one table, in commit log order.
 #[derive(Debug)]
 pub struct UndoLog<V> {
-    /// Whether changes are recorded. Only the leader of a DLedger group needs this.
+    /// Whether changes are recorded, which is the case only in DLedger mode.
     is_enabled: bool,
     changes: VecDeque<EntryChange<V>>,
     /// Number of newest changes that `take_unwritten` has not returned yet.

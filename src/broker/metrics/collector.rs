@@ -25,8 +25,8 @@ use crate::broker::runtime::readers::Readers;
 /// How long a caller waits for a new snapshot. Prometheus may allow only one second for all brokers together.
 const COLLECT_TIMEOUT: Duration = Duration::from_millis(750);
 
-/// A caller waits up to this many times `COLLECT_TIMEOUT` for the first snapshot, because there is no cached one to
-/// fall back on. A broker with thousands of topics on a busy machine needs that long.
+/// For the first snapshot, a caller waits up to this many periods of `COLLECT_TIMEOUT`, because there is no cached
+/// snapshot to fall back on. A broker with thousands of topics on a busy machine needs that long.
 const FIRST_COLLECT_ATTEMPTS: usize = 8;
 
 /// A broker that has started no turn for this long is blocked on its disk. Even an idle one has a turn every second.
@@ -60,12 +60,13 @@ pub(crate) struct SnapshotStart {
 }
 
 impl Handle {
-    /// Collects a new snapshot. Returns `None` if the broker has stopped.
+    /// Collects a new snapshot, however long that takes. Returns `None` if the broker has stopped.
     pub async fn snapshot(&self) -> Option<Arc<Snapshot>> {
         self.collect_and_publish(Arc::clone(&self.collector.slots).lock_owned().await).await
     }
 
-    /// Returns a new snapshot, or the previous one if collecting takes too long.
+    /// Starts a collection unless one is running, and returns its snapshot. Returns the previous snapshot if the broker
+    /// is stalled or collecting takes too long.
     pub async fn metrics(&self, env: &Env) -> Option<Arc<Snapshot>> {
         let mut latest = self.collector.latest.subscribe();
         let collections_before = latest.borrow().collections;

@@ -2,6 +2,10 @@
 //!
 //! A pair is a topic and a consumer group. A series is one exported Prometheus time series. Only a limited number of
 //! topics and pairs get their own series (a "slot"), and the rest are summed under the label `(others)`.
+//!
+//! `Core` is the broker's whole state. Within it, `ha` is the replication state, `Catalogue` holds the topic and group
+//! tables, and `Turn` holds the time, configuration, role and view of the store. A POP lease is the record of one
+//! in-flight message.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +48,9 @@ const CHUNK_SIZE_MAX: usize = 128;
 const MESSAGE_TYPE: &str = "message.type";
 
 impl Core {
-    /// Returns the broker-wide metrics, and a cursor for fetching the per-topic and per-group metrics in chunks.
+    /// Returns the broker-wide metrics, and a cursor for fetching the per-topic and per-group metrics in chunks. If the
+    /// topic table has changed since the last call, the cursor also visits the topics without counters, so that they
+    /// can get series.
     #[must_use]
     pub fn begin_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let now = now.wall;
@@ -223,7 +229,7 @@ impl Core {
 
 impl Leadership {
     /// Returns whether this broker reports consumer lag. Only the replica that serves consumers does, so a slave
-    /// reports it only while its master is unreachable.
+    /// reports it only while its master is unreachable. A DLedger follower (`log.member` is set) does not report it.
     fn reports_lag(&self, turn: &Turn) -> bool {
         self.is_delivering(turn)
             || turn.is_slave() && self.log.member.is_none() && self.upstream_status() == UpstreamStatus::Unreachable
@@ -351,7 +357,8 @@ fn connections<'a>(name: &'a Arc<str>, group: &'a ConsumerGroup) -> impl Iterato
     })
 }
 
-/// `BrokerMetricsManager.isSystemGroup`.
+/// Returns whether the name has the prefix of system groups, ignoring case (Java:
+/// `BrokerMetricsManager.isSystemGroup`).
 fn is_system_group(group: &str) -> bool {
     let prefix = topic_name::SYSTEM_GROUP_PREFIX;
     group.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))

@@ -183,7 +183,8 @@ impl<'a> LagAggregator<'a> {
     }
 }
 
-/// Finds the series that includes a pair's lag: its own, else its group's sum, else the sum of the other groups.
+/// Finds the series that includes a pair's lag. That is the pair's own series if it has one, otherwise the sum for its
+/// group, otherwise the sum for all groups beyond the limit.
 pub(super) fn find_series<'a>(lags: &'a mut [GroupLag], pair: &GroupLag) -> Option<&'a mut GroupLag> {
     let candidates = [(&*pair.group, &*pair.topic), (&*pair.group, OTHERS), (OTHERS, OTHERS)];
     let index_of = |labels| lags.iter().position(|lag| (&*lag.group, &*lag.topic) == labels);

@@ -52,7 +52,7 @@ pub struct Snapshot {
     pub accepts_messages: bool,
     /// Whether the broker is working in its current role.
     pub is_up: bool,
-    /// Number of topics and topic-group pairs without their own series.
+    /// Number of topics and topic-group pairs without their own series, which are summed under `(others)`.
     pub aggregated_series: usize,
     /// Number of topics, including system topics.
     pub topics: usize,
@@ -85,11 +85,11 @@ pub struct Snapshot {
     pub put_latency: PutLatency,
     /// Latency of creating topics and groups, by kind of request and by whether it succeeded.
     pub creation_latency: Vec<(CreationKind, bool, CreationHistogram)>,
-    /// Pulls that wait for a message.
+    /// Number of pull and POP long polls that wait for a message.
     pub held_pulls: usize,
     /// POP metrics; `None` if POP is not in use on this broker.
     pub pops: Option<PopMetrics>,
-    /// Responses that wait for a flush or for replication.
+    /// Number of responses that wait for a flush or for replication.
     pub flush_waiters: usize,
     /// Number of slaves or followers that are in sync.
     pub replicas_in_sync: usize,
@@ -199,6 +199,6 @@ pub struct PopMetrics {
     pub overdue: usize,
     /// How long the oldest overdue checkpoint has been overdue, in milliseconds.
     pub overdue_millis: u64,
-    /// Consumer offsets that will be committed once their checkpoints are durable in the log.
+    /// Number of consumer offsets that will be committed once their checkpoints are durable in the log.
     pub uncommitted: usize,
 }

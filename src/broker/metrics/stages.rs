@@ -26,7 +26,8 @@ pub struct StageMetrics {
     pub append: Histogram,
     /// Duration of a commit log flush, from submission to completion.
     pub flush: Histogram,
-    /// Duration of a whole batch: decisions, write, dispatch and responses. The sum is the actor's busy time.
+    /// Duration of a whole batch: handling its requests, the commit log write, the dispatch and the responses. The sum
+    /// is the actor's busy time.
     pub turn: Histogram,
     /// Requests taken in one batch.
     pub requests: Histogram,

@@ -26,7 +26,7 @@ fn lag(topic: &str, messages: [i64; 3], ages: [i64; 2]) -> Lag {
     ("g".to_owned(), topic.to_owned(), topic.starts_with("%RETRY%"), messages, ages.map(Some))
 }
 
-/// A heartbeat of a group's member.
+/// Sends a heartbeat on `connection` for a member of `group` that subscribes to `topics`.
 fn heartbeat(
     broker: &mut TestBroker,
     connection: u64,

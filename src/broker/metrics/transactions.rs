@@ -15,9 +15,9 @@ pub const FINISH_MILLIS_BOUNDS: [u64; 6] = [5_000, 60_000, 600_000, 3_600_000, 4
 pub struct TransactionCounts {
     /// Transactions that are currently open.
     pub open: u64,
-    /// Committed transactions by duration, in the buckets of [`FINISH_MILLIS_BOUNDS`] and an overflow bucket.
+    /// Number of committed transactions by duration, in the buckets of [`COMMIT_MILLIS_BOUNDS`] and an overflow bucket.
     pub commits: [u64; FINISH_MILLIS_BOUNDS.len() + 1],
-    /// Total duration of the committed transactions.
+    /// Total duration of the committed transactions in milliseconds.
     pub finish_millis: u64,
     /// Transactions that were rolled back.
     pub rollbacks: u64,

@@ -1,4 +1,6 @@
 //! The `consumerOffset.json` format, and the rule that decides which of two offset files is newer.
+//!
+//! In a DLedger group, offset changes are also written to the commit log, as offset records.
 
 use std::collections::BTreeMap;
 

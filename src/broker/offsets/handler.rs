@@ -1,4 +1,7 @@
 //! Requests that query and update consumer offsets, and that query the min and max offsets of a queue.
+//!
+//! `catalogue` holds the topic and group tables, `consumption` the consumer offsets, and `turn` the context that all
+//! handlers share: time, configuration and a view of the store.
 
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;

@@ -88,8 +88,8 @@ impl ConsumerOffsets {
         self.changes.count() != before
     }
 
-    /// Returns how many of the journal's lite topic deletion records have been applied to this table. The count is
-    /// stored in the table itself, as a consumer offset in the lite journal topic.
+    /// Returns how many lite topic deletions have been applied to this table. Deletions are recorded in the lite
+    /// journal, a system topic, and the count is stored in the table itself, as a consumer offset in that topic.
     #[must_use]
     pub fn lite_deletions(&self) -> QueueOffset {
         self.get(LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS).unwrap_or_default()

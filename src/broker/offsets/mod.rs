@@ -341,7 +341,7 @@ impl ConsumerOffsets {
     }
 
     /// Starts or stops tracking changes for the commit log when this member gains or loses DLedger leadership. A new
-    /// leader first logs the whole table, then only changes.
+    /// leader first writes the whole table to the commit log, then only changes.
     pub fn set_change_logging(&mut self, is_leader: bool) {
         self.unlogged = is_leader.then(|| entries(&self.committed).collect());
     }
@@ -363,8 +363,9 @@ impl ConsumerOffsets {
             taken += key.topic.len() + key.group.len() + ENTRY_OVERHEAD_BYTES;
             table.entry(key).or_default().insert(queue, offset.unwrap_or(DELETED_OFFSET));
         }
-        // The table counts the lite topic deletions that it reflects. Include that count, because a member may apply
-        // this record to a table that already reflects later deletions; see `apply`.
+        // The table counts the lite topic deletions that it reflects. Include that count in the record, because a
+        // member may apply the record to a table that already reflects later deletions, and must then apply those
+        // again; see `apply`.
         if table.keys().any(|key| lite::split(&key.topic).is_some()) {
             let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
             let count = self.committed(&key, LITE_DELETIONS).unwrap_or(DELETED_OFFSET);

@@ -3,7 +3,8 @@
 //!
 //! A skip discards the queue's in-flight messages and retries. A rewind keeps every unacknowledged message. A queue
 //! whose offset does not change is classified like the other queues of the request. For example, a rewind to a past
-//! time leaves an idle queue at its end, but must not discard that queue's retries.
+//! time leaves an idle queue at its end, but must not discard that queue's retries. The store lookup that precedes a
+//! reset to a time, `OffsetSearch`, is also defined here.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ pub struct QueueReset {
     pub end: QueueOffset,
 }
 
-/// Returns the queues in which the reset is a skip, as ranges of queue ids. `moves` must be sorted by queue.
+/// Returns the queues in which the reset is a skip, as ranges of queue ids. `resets` must be sorted by queue.
 #[must_use]
 pub fn skipped_queues(target: ResetTarget, moves: &[QueueReset], now: Millis) -> Vec<Range<i32>> {
     let is_past = matches!(target, ResetTarget::Time(time) if time.plus(NOW_TOLERANCE_MILLIS) < now);

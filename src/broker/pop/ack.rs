@@ -1,8 +1,12 @@
 //! Acks and changes of the invisible time: ACK_MESSAGE (200051), BATCH_ACK_MESSAGE (200151),
 //! CHANGE_MESSAGE_INVISIBLETIME (200053).
 //!
-//! A lease (the state of one in-flight message) is looked up by its message, not by its checkpoint as in Java. Every
-//! receipt handle of a delivery therefore stays valid until that delivery ends.
+//! A lease (the record of one in-flight message) is looked up by its message, not by its checkpoint as in Java. Every
+//! receipt handle of a delivery therefore stays valid until that delivery ends. The exception is a request with
+//! `exactHandle`, a field that only mqcontainer has: its handle must have the lease's current expiry time.
+//!
+//! A cursor holds a group's next offset to pop in one queue, and its leases. `cx` holds the parts of the broker that
+//! POP borrows for a call.
 
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
 //! Cursor management: a group's initial offset, and the effects of offset resets, deletions and recovery on its
 //! cursors.
 //!
-//! A *cursor* holds a group's next offset to pop in one queue, and its *leases*, one per in-flight message. A *commit
-//! round* turns cursors into committed consumer offsets once their checkpoints are durable
-//! (`inflight/offset_commit.rs`).
+//! A *cursor* holds a group's next offset to pop in one queue, and its *leases*, one per in-flight message. A lease is
+//! *pinned* if the committed offset must not pass it, as for an ordered message. To *release* a lease is to end it. A
+//! *commit round* turns cursors into committed consumer offsets once their checkpoints are durable
+//! (`inflight/offset_commit.rs`). The *journal* collects the changes that must be written to the revive topic.
 
 use std::sync::Arc;
 

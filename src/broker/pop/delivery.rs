@@ -1,5 +1,8 @@
 //! Delivery of popped messages: turns the result of a store read into responses and *leases* (one record per in-flight
 //! message). The result is discarded if the group's *cursor*, its next offset to pop in a queue, moved during the read.
+//!
+//! A *poll* is a waiting pop, notification or peek request. A response with messages goes into the *journal*, which
+//! holds it until the checkpoints are written to the revive topic.
 
 use std::borrow::Cow;
 
@@ -120,8 +123,8 @@ impl PopService {
         for QueueBatch { queue, messages, scanned, .. } in &mut batch.queue_batches {
             self.leases.cursor_mut(queue).next = scanned.end;
             for PoppedMessage { lease, previous_checkpoint: previous, .. } in messages.iter_mut() {
-                // Look the lease up again: during the read, the message may have been copied to `POP_KEPT` to protect
-                // it from retention.
+                // Look the lease up again: during the read, the message may have been copied to the internal topic
+                // `POP_KEPT` to protect it from retention.
                 let previous = previous.and_then(|_| self.leases.find(queue, lease.offset));
                 *lease = previous.map_or(*lease, |(.., lease)| lease);
                 if !batch.is_duplicate {

@@ -1,8 +1,12 @@
 //! Handover of POP state from an acting master. A slave that acts as master cannot write to the commit log, so it sends
-//! its records to the returning master, which writes them as its own.
+//! its checkpoints and acks to the returning master, which writes them as its own.
 //!
 //! Without the handover, the master resumes at the committed offsets, which precede every in-flight message. Nothing is
 //! lost, but acknowledged messages that follow an in-flight one are redelivered.
+//!
+//! A *lease* is the record of one in-flight message, and a *cursor* holds a group's next offset to pop in one queue.
+//! The handover includes the checkpoints with `pins_offset`. That flag holds back the committed offset, and is set on
+//! every checkpoint that the slave could not write, as well as on ordered ones.
 
 use bytes::{Bytes, BytesMut};
 
@@ -19,7 +23,8 @@ use crate::protocol::record::{self, BodyCrc};
 /// Maximum size of a handover. If the records exceed it, the slave hands over none of them.
 const HANDOVER_BYTES_MAX: usize = 8 << 20;
 
-/// Maximum number of acks that a slave keeps for the handover, for messages that its master had delivered.
+/// Maximum number of acks that a slave keeps for the handover. They refer to messages that the master delivered before
+/// it went down.
 const ACKS_MAX: usize = 10_000;
 
 /// A checkpoint or ack that a slave has handed over.
@@ -69,7 +74,8 @@ impl PopState {
 }
 
 impl PopService {
-    /// Remembers an ack at an acting master for the handover, if the commit log shows the message as in flight.
+    /// Remembers an ack at an acting master for the handover, if the master had popped the message. Its checkpoint is
+    /// then in the revive topic, so the lease has a `revive_position`.
     pub fn record_ack_for_master(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if !self.can_write
             && self.acks_for_master.len() < ACKS_MAX

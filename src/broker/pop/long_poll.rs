@@ -1,4 +1,7 @@
 //! Long polling: pending pops, notifications and peeks, by group and topic (Java: `PopLongPollingService`).
+//!
+//! Each such request is a *poll*. To *wake* the polls of a group and topic is to queue them for a check for messages.
+//! The *physical topic* is the one that stores a message, which may be a retry topic.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

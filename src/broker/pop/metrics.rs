@@ -11,7 +11,9 @@ impl PopState {
         self.service.as_ref().map_or(0, |service| service.polls.len())
     }
 
-    /// Returns the POP metrics, or `None` if no group uses POP at this broker.
+    /// Returns the POP metrics, or `None` if no group uses POP at this broker. `uncommitted` counts the consumer
+    /// offsets that wait for their checkpoints to become durable. `overdue` counts the checkpoints whose invisible time
+    /// has ended and whose messages are not in the retry topic yet.
     #[must_use]
     pub fn metrics(&self, now: Millis) -> Option<PopMetrics> {
         let service = self.service.as_ref().filter(|service| !service.is_idle())?;

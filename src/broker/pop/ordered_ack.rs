@@ -1,5 +1,6 @@
 //! Acks of ordered pops, which take effect in queue order (Java: `QueueLevelConsumerManager`). A *lease* is the record
-//! of one in-flight message.
+//! of one in-flight message, and to *release* it is to end it. Ordered leases are *pinned*: the committed offset must
+//! not pass them.
 //!
 //! The *head* is the first ordered message in flight. An ack of a later message is deferred: the message stays in
 //! flight, but no longer blocks the queue. When the head is acknowledged, the deferred acks after it take effect. If

@@ -1,7 +1,8 @@
 //! Read planning: chooses the polls of a group to serve next, the queues that they read, and the order of those queues.
 //!
-//! A *cursor* holds a group's next offset to pop in one queue, and its *leases*, one per in-flight message. A
-//! connection is *congested* while it has no buffer space for more responses.
+//! A *poll* is a waiting pop, notification or peek request. A *cursor* holds a group's next offset to pop in one queue,
+//! and its *leases*, one per in-flight message. A *backlog* is the messages of one queue that are available to a group.
+//! A connection is *congested* while it has no buffer space for more responses.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
-//! Request validation and empty responses for POP_MESSAGE (200050), PEEK_MESSAGE (200052), NOTIFICATION (200054) and
-//! POLLING_INFO (200055).
+//! Dispatch of all POP requests, including acks. Also validates POP_MESSAGE (200050), PEEK_MESSAGE (200052),
+//! NOTIFICATION (200054) and POLLING_INFO (200055), and builds their empty responses.
+//!
+//! A *poll* is a pop, notification or peek that may wait for messages. The *journal* holds a response until the records
+//! that it depends on are written to the revive topic. All checkpoints go to `DEFAULT_REVIVE_QUEUE`.
+//! `ORDERED_REVIVE_QUEUE` is only the id by which clients recognize an ordered pop.
 
 use std::sync::Arc;
 
@@ -43,8 +47,8 @@ const LATE_WARNING_INTERVAL_MILLIS: i64 = 60_000;
 /// Maximum length of an `attemptId`. Clients use a UUID.
 const ATTEMPT_BYTES_MAX: usize = 128;
 
-/// Once a broker has this many checkpoints, it rejects the polls of groups with more than [`INVISIBLE_ALLOWANCE`]
-/// invisible messages in the topic. At twice this number it rejects all polls.
+/// The soft limit of checkpoints. Once a broker has this many, it rejects the polls of groups with more than
+/// [`INVISIBLE_ALLOWANCE`] invisible messages in the topic. At twice this number it rejects all polls.
 const CHECKPOINTS_MAX: usize = 1_000_000;
 const INVISIBLE_ALLOWANCE: usize = 1_024;
 
@@ -159,6 +163,9 @@ impl PopService {
 }
 
 /// Decodes a pop, notification or peek as a pop request. The last two are pops that consume nothing.
+///
+/// `LeaseTime` is a header field that mqcontainer's Proxy adds for messages that it will keep renewing. It replaces
+/// `invisibleTime`, and a Java broker ignores it.
 fn decode_as_pop(command: &Command) -> Result<(PollKind, PopRequest<'_>), Error> {
     Ok(match command.code {
         request::NOTIFICATION => {

@@ -3,7 +3,8 @@
 //! messages*, the internal topic `POP_KEPT`.
 //!
 //! A *lease* is the record of one in-flight message, and a *turn* is one batch of events processed by the broker's
-//! actor.
+//! actor. A *scan* is a store read that runs outside the turn. Java brokers send their acks as timer messages, so a
+//! replayed checkpoint expires only after those timers have been read.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -104,7 +105,8 @@ impl PopService {
         }
     }
 
-    /// Returns whether the lease table reflects all acks whose timers were due by `until`.
+    /// Returns whether the lease table reflects all acks whose timers were due by `until`. Also advances
+    /// `acks_complete_until`, by setting and checking `barrier`.
     pub fn has_all_acks_until(&mut self, until: Millis, progress: BrokerProgress) -> bool {
         let ReviveState { acks_complete_until, barrier, .. } = &mut self.revive_state;
         if barrier.is_none() && *acks_complete_until < until && until <= progress.timers_fired_until {

@@ -20,8 +20,8 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::store::{Arrival, ReadError, ReadMode, ScanLimit, View};
 
-/// The revive queue for all new checkpoints. A single queue gives them a total order. Java uses `reviveQueueNum`
-/// queues.
+/// The revive queue to which mqcontainer writes all new checkpoints. A single queue gives them a total order. Java uses
+/// `reviveQueueNum` queues.
 pub(super) const NATIVE_REVIVE_QUEUE: QueueId = QueueId(0);
 
 /// The number of revive queue ids that are checked for records.
@@ -118,7 +118,8 @@ impl ReviveLog {
         (!self.is_reading && self.awaited_dispatch.is_none() && self.most_unread().is_some()).then_some(self.not_before)
     }
 
-    /// Returns the lowest offset that is still needed in each revive queue.
+    /// Returns the lowest offset that is still needed in each revive queue, and clears `needs_commit`, because the
+    /// caller commits these offsets.
     pub fn replay_starts(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
         self.needs_commit = false;
         let replay_start = |queue, progress: &QueueProgress| {

@@ -7,6 +7,9 @@
 //! ```
 //! A pull with an SQL92 filter keeps reading past messages that do not match (`broker/filter/sql.rs`). The validation
 //! rules and their order follow Java's `PullMessageProcessor`.
+//!
+//! `turn` is the context that all handlers share (time, configuration, role and a view of the store), and `leadership`
+//! is the broker's replication state. A read is cold if its messages are too old to be in memory, and hot otherwise.
 
 use std::sync::Arc;
 
@@ -173,9 +176,10 @@ impl Leadership {
     /// Returns whether another broker of the group may have delivered messages that this one does not have in its
     /// queues yet. If so, a consumer that is ahead of this broker must not be rewound.
     ///
-    /// In a DLedger group, this holds for every member except a leader that has a valid leader lease (a period in which
-    /// no other leader can be elected), has committed an entry of its own term, and has dispatched everything
-    /// committed.
+    /// In Controller mode, this holds while the broker is fenced (may not act as master) or has not dispatched the
+    /// records of earlier masters. In a DLedger group, it holds for every member except a leader that has a valid
+    /// leader lease (a period in which no other leader can be elected), has committed an entry of its own term, and has
+    /// dispatched everything committed.
     pub(crate) fn may_lag(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.replica() {
             return self.is_fenced(turn) || !replica.has_dispatched_earlier_epochs(turn.view.dispatched());

@@ -138,7 +138,8 @@ impl PendingPulls {
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// Releases all pulls of one topic (after its deletion) or, for `None`, of all topics (for example at shutdown).
+    /// Releases all pulls of one topic (after its deletion) or, if `topic` is `None`, of all topics (for example at
+    /// shutdown).
     pub fn release_all(&mut self, topic: Option<&str>) -> Vec<Pull> {
         let ids: Vec<RequestId> = self
             .held

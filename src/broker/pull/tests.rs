@@ -16,8 +16,9 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::QueueId;
 use crate::protocol::record::{BodyCrc, records};
 
-/// Returns the header fields of a pull by group `g`. `sys_flag` is a sum of 1 (commit offset 1), 2 (long poll for 15 s)
-/// and 4 (use the header's subscription `a || b` instead of the one from the heartbeat).
+/// Returns the header fields of a pull by group `g`. `sys_flag` is a sum of the flags 1 (also commit the consumer
+/// offset, here 1), 2 (long poll for 15 s) and 4 (use the header's subscription `a || b` instead of the one from the
+/// heartbeat).
 fn pull_fields<'a>(topic: &'a str, queue: &'a str, from: &'a str, sys_flag: &'a str) -> Vec<(&'a str, &'a str)> {
     vec![
         ("consumerGroup", "g"),

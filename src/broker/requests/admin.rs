@@ -1,4 +1,7 @@
 //! Routing of admin requests to their handlers (Java: `AdminBrokerProcessor.processRequest`).
+//!
+//! `to` is the request to respond to. `turn` is the context that all handlers share: time, configuration, role and a
+//! view of the store.
 
 use crate::broker::admin::handler::cleanup::{clean, clean_unused_topics};
 use crate::broker::clients::handler::broker_to_client::{consume_directly, consumer_status, forward_running_info};

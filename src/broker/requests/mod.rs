@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A `to: RequestId` parameter is the request to respond to. `turn` is the context that all handlers share: time,
-//! configuration, role and a view of the store.
+//! configuration, role and a view of the store. A pre-online broker is still catching up with its group. The request
+//! codes in `own` are mqcontainer's additions to RocketMQ's protocol.
 
 mod admin;
 pub(super) mod body;

@@ -13,7 +13,8 @@ use crate::protocol::codes::request;
 use crate::protocol::requests::Requirement;
 
 /// Rejects requests that would make a slave diverge from its master: appends (`Write`), topic and group changes
-/// (`Tables`) and offset resets (`Rewind`). Also rejects reads if `slaveReadEnable` is false.
+/// (`Tables`) and offset resets (`Rewind`). Also rejects reads if `slaveReadEnable` is false. `turn` is the handlers'
+/// shared context, which holds the role and the configuration.
 pub(super) fn check_slave(turn: &Turn, code: i32, requirements: Requirement) -> Result<(), Error> {
     if !turn.is_slave() {
         return Ok(());

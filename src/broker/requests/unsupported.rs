@@ -15,7 +15,8 @@ use crate::store::ReadMode;
 const LISTED_NAMES_MAX: usize = 10;
 /// The file in which Java keeps static topics.
 const STATIC_TOPICS_FILE: &str = "topicQueueMapping.json";
-/// Java's timer wheel enqueues a timer within this time, unless timers are stored in RocksDB.
+/// Java's timer wheel enqueues a timer message within this time after it is stored, unless timers are stored in
+/// RocksDB.
 const WHEEL_LAG_MILLIS: i64 = 10_000;
 
 /// Store directories that hold a RocksDB only if Java was configured for it, each with its warning. `rocksdbstore` is

@@ -5,8 +5,10 @@
 //!   file is saved.
 //! - `Stored`: it waits until the commit log is flushed, replicated or committed, and then for the topic table as
 //!   above.
+//! - `BestEffort`: it waits for the commit log only, and a flush or replication timeout does not make it fail.
 //!
-//! In a DLedger group, a topic or group change is itself a log record, and only its commit is awaited.
+//! In a DLedger group (`ha.log.member` is set), a topic or group change is itself a log record, and only its commit is
+//! awaited.
 //!
 //! A send waits for the topic table because it may have created its topic. A promoted slave, or this broker after a
 //! crash, could not deliver a message without its topic (Java: `createTopicInSendMessageMethod` persists before it

@@ -118,8 +118,8 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         due
     }
 
-    /// Returns whether the required number of slaves (`slaves`) have these topic and group revisions. If fewer are
-    /// active, all active ones suffice.
+    /// Returns whether `required_slaves` slaves have these topic and group revisions. If fewer are active, all active
+    /// ones suffice.
     #[must_use]
     pub fn is_synced(&self, now: Moment, slaves: usize, revisions: Revisions) -> bool {
         if slaves == 0 {
@@ -146,7 +146,8 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         eligible.extend(slaves);
     }
 
-    /// Registers an mqcontainer slave that is about to watch. Until it does, it counts as having no metadata.
+    /// Registers an mqcontainer slave that is expected to send its first watch soon, so that responses already wait for
+    /// it. Until that watch arrives, the slave counts as having no metadata.
     pub fn expect_watch(&mut self, now: Moment, slave: BrokerId) {
         if self.slaves.len() < WATCHES_MAX {
             self.slaves
@@ -174,7 +175,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         std::mem::take(&mut self.waiters).into_iter().map(|waiting| waiting.response).collect()
     }
 
-    /// Holds a response until `slaves` slaves have these topic and group revisions.
+    /// Holds a response until `required_slaves` slaves have these topic and group revisions.
     pub fn wait(&mut self, slaves: usize, revisions: Revisions, deadline: Moment, waiting: T) {
         self.waiters.push(SyncWaiter { revisions, slaves, deadline, response: waiting });
     }

@@ -1,9 +1,10 @@
 //! Responses that wait until their messages are flushed (SYNC_FLUSH), replicated (SYNC_MASTER), both, or committed by a
-//! DLedger group. There is one queue, called a lane, for each durability requirement.
+//! DLedger group. There is one queue, called a lane, for each durability requirement. Each waiter has the commit log
+//! offset at which its message ends.
 //!
 //! ```text
-//! lane {flush, 0 replicas}   end 10 .. 20 .. 30     flushed to 25: 10 and 20 are released
-//! lane {flush, 1 replica}    end 12 .. 22           also replicated to 15: 12 is released
+//! lane {flush, 0 replicas}   waiters end at 10, 20, 30     flushed to 25: 10 and 20 are released
+//! lane {flush, 1 replica}    waiters end at 12, 22         also replicated to 15: 12 is released
 //! ```
 //!
 //! Appends arrive in log order, so each lane is sorted by end offset. A waiter is released exactly once: when its

@@ -2,7 +2,8 @@
 //! state.
 //!
 //! Response code 0 is SUCCESS. Field `j` of SEND_MESSAGE_V2 is `reconsumeTimes`, and 17 exceeds the default maximum
-//! of 16. `bodies` concatenates the message bodies of a topic, and `wait` takes seconds.
+//! of 16. `bodies` concatenates the message bodies of a topic. "Full properties" have the maximum length that the
+//! broker accepts. A drained broker is one without write permission.
 
 use crate::broker::testing::messages::{
     advance_seconds, bodies, broker_with_topic, messages, property, send, update_topic,

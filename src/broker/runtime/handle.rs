@@ -41,7 +41,8 @@ pub struct Handle {
     pub(crate) collector: Arc<MetricsCollector>,
 }
 
-/// A request in the mailbox, with the fast-path preparation done by its connection's task.
+/// A request in the mailbox. For an ordinary send, `fast_path` holds the decoding that the connection's task has
+/// already done, which saves the actor time.
 pub(crate) struct MailboxRequest {
     pub(crate) request: Request,
     pub(crate) fast_path: Option<Box<FastPathSend>>,
@@ -55,10 +56,11 @@ pub struct StartedBroker {
     pub messages: i64,
     /// Publishes the topics to register and the current configuration after every change.
     pub registrations: tokio::sync::watch::Receiver<RegistrationInfo>,
-    /// Whether it is a master that started with an empty store. Other brokers with the same broker name may then hold
-    /// earlier data.
+    /// Whether it is a master that started with an empty store. The container must then check for other brokers with
+    /// the same broker name, which may hold earlier data.
     pub checks_for_replicas: bool,
-    /// Whether it is online or pre-online. It is registered with NameServers only when online.
+    /// Whether it is online or pre-online (still catching up with its group). It is registered with NameServers only
+    /// when online.
     pub presence: tokio::sync::watch::Receiver<Presence>,
     /// The current status of a DLedger member; `None` for any other broker.
     pub raft_status: tokio::sync::watch::Receiver<Option<RaftStatus>>,

@@ -2,11 +2,11 @@
 //! reads itself.
 //!
 //! A read is first tried from the page cache. If it would block, it is a cold read and moves to the I/O pool. At most
-//! [`COLD_READS_MAX`] times `io_weight` reads of one broker wait for the disk at a time. Further reads queue here, not
-//! in the pool.
+//! `COLD_READS_PER_IO_WEIGHT` times `io_weight` reads of one broker wait for the disk at a time. Further reads queue
+//! here, not in the pool.
 //!
 //! Results go to the core, the broker's state and logic inside the actor. A scan is a read that a feature, such as POP,
-//! defines for its own use.
+//! defines for its own use. A slot is the handle through which the response to one request is sent.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -339,6 +339,9 @@ fn read_subscribed(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<Read
 
 /// Reads the next entries of a delay level, including those whose record is missing, so that a corrupt record cannot
 /// block the level.
+///
+/// For a message in a commit log file that is about to expire, also checks whether it has been copied forward, that is,
+/// appended to the log again.
 ///
 /// # Errors
 /// [`ReadError`].

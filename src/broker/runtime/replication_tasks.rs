@@ -73,8 +73,8 @@ impl ReplicationTasks<'_> {
         }
     }
 
-    /// Spawns the task that replicates the commit log: from the elected leader, from a slave's master, or, for a
-    /// pre-online master, from a replica that is ahead.
+    /// Spawns the task that replicates the commit log. Its source is the elected leader, a slave's master, or, for a
+    /// master that must catch up before it goes online (pre-online), a replica that is ahead.
     pub(crate) fn spawn_log_follower(
         &self,
         leader: watch::Receiver<LeaderEndpoint>,

@@ -497,8 +497,8 @@ mod tests {
         check(ACTING, &[], None);
         check("", &[("slaves", "*\n*1\n1\n")], Some("*\n*1\n1\n"));
         // In the `slaves` file, `*` means that a resync is needed, `*1` that its source is slave 1, and `1` is a known
-        // slave. The file `give-way` requests a new resync, which clears the recorded source, because the source may
-        // now be a different slave.
+        // slave. A marker file named `give-way` requests a new resync (discard the log and replicate from scratch).
+        // That clears the recorded source, because the source may now be a different slave.
         check("", &[("slaves", "*\n*1\n1\n"), ("give-way", "")], Some("*\n1\n"));
     }
 }

@@ -1,4 +1,5 @@
-//! Removal of stale properties from a received message that is sent again, as with `producer.send(received)`.
+//! Removal of stale properties from a message that a consumer received and sends again, as with
+//! `producer.send(received)`.
 //!
 //! Such a send is a new message, but it still carries the system properties of its first delivery. If the broker
 //! honoured them, they would fire a new timer immediately, begin a transaction that is never ended, or name the wrong

@@ -1,5 +1,5 @@
-//! The response to a successful send. The broker actor only records the append position, so that on the fast path the
-//! connection task can build the response.
+//! The response to a successful send. The broker's actor only records where the messages were stored. For ordinary
+//! sends (the fast path), the connection's task then builds the response, which saves the actor time.
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -21,7 +21,8 @@ pub(crate) fn update_topic(broker: &mut TestBroker, topic: &str, changes: &[(&st
     assert_eq!(broker.call(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
 }
 
-/// Sends a message with these properties to queue 0, asserts that it succeeds, and returns the response.
+/// Sends a message with these properties to queue 0, asserts that it succeeds (response code 0), and returns the
+/// response.
 pub(crate) fn send(broker: &mut TestBroker, topic: &str, body: &str, property_pairs: &[(&str, &str)]) -> Command {
     let response = broker.produce(topic, 0, body, &properties::from_pairs(property_pairs.iter().copied()));
     assert_eq!(response.code, 0, "{:?}", response.remark);

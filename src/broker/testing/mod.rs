@@ -169,7 +169,7 @@ impl TestBroker {
         broker
     }
 
-    /// Sends a request from client 1 and returns its id.
+    /// Sends a request of any kind on connection 1 and returns its id. See `produce` for sending a message.
     pub(super) fn send(&mut self, command: Command) -> RequestId {
         self.send_from(1, command)
     }

@@ -128,9 +128,9 @@ impl Transactions {
             .iter_after(round.last_visited)
             .take_while(|half| half.physical < round.end && (!is_acting || is_due(half)))
             .filter(is_due);
-        // The replay may have missed the commit of an inherited half message, so its outcome is looked up. The commit
-        // precedes the replayed range if Java copied the half message after it. On a slave, it can also follow that
-        // range.
+        // The commit log replay at takeover may have missed the commit of an inherited half message, so its outcome is
+        // looked up in the key index. If Java copied the half message after its commit, the commit lies before the
+        // replayed range. On a slave, it can also lie after that range.
         let lookups: Vec<_> = due
             .take(if is_acting { 1 } else { HALVES_PER_STEP_MAX })
             .map(|half| {
@@ -232,8 +232,8 @@ impl Transactions {
         }
     }
 
-    /// Copies a half message forward, or gives it up after too many checks. If `stored` is `None`, only writes its op
-    /// record.
+    /// Copies a half message to the end of the commit log, or gives it up after too many checks. If `stored` is `None`,
+    /// only writes its op record.
     fn renew_or_give_up(
         &mut self,
         turn: &Turn,

@@ -1,6 +1,8 @@
 //! Transaction checkpoint: the position from which the commit log is replayed after a restart or failover to find the
 //! open transactions. It is stored as the consumer offsets of Java's system group, which are saved and replicated like
 //! all other offsets.
+//!
+//! `turn` is the context that all handlers share: time, configuration and a view of the store.
 
 use super::records::QUEUE;
 use super::{TransactionRole, Transactions};
@@ -62,7 +64,7 @@ impl Checkpoints {
 }
 
 impl Transactions {
-    /// Whether [`Transactions::checkpoint`] has something to do.
+    /// Whether `Transactions::advance_checkpoint` has something to do.
     #[must_use]
     pub fn wants_checkpoint(&self, now: Moment) -> bool {
         self.replay.is_none() && self.checkpoints.next_deadline().is_some_and(|due| due <= now)
@@ -72,7 +74,8 @@ impl Transactions {
     /// crash or failover can lose records.
     pub fn checkpoint(&mut self, turn: &Turn, durable_end: PhysicalOffset) -> Option<CheckpointOffsets> {
         let checkpoints = &mut self.checkpoints;
-        // An acting slave checkpoints immediately, because its master may query the handover progress at any moment.
+        // A slave acting as master checkpoints immediately, because its master may ask at any moment which transactions
+        // the slave has handed over to other masters.
         let is_leader = self.role == TransactionRole::Leader;
         checkpoints.next_due = turn.time.steady.plus(if is_leader { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {

@@ -2,8 +2,9 @@
 //! `resumeCheckHalfMessage`).
 //!
 //! A transaction is *given up* after too many check-backs; an operator can *resume* its checks. A request is *parked*
-//! (queued for later) while the table of open transactions is incomplete. A *fingerprint* is a hash that all copies of
-//! a half message share.
+//! (queued for later) while the table of open transactions is incomplete. Each check-back copies the half message, and
+//! a *fingerprint* is a hash that all those copies share. A half message is *inherited* if it was stored before this
+//! broker became the master. `destination` resolves the queue in which a committed message is stored.
 
 use std::sync::Arc;
 

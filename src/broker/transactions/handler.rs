@@ -1,5 +1,8 @@
 //! Handlers for END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323), and the connection between transactions and
 //! the rest of the broker.
+//!
+//! A transaction is *given up* after too many check-backs. An *escape* forwards a half message from a slave acting as
+//! master to another master. `GROUP` is the system consumer group whose offsets store the transaction checkpoint.
 
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::Turn;
@@ -135,7 +138,8 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
         (true, false) => TransactionRole::Leader,
         (true, true) => TransactionRole::ActingMaster,
     };
-    // Without a leader lease, another leader may already have ended the transactions that this one would check.
+    // Without a leader lease (a period in which no other DLedger leader can be elected), another leader may already
+    // have ended the transactions that this one would check.
     let may_check = role == TransactionRole::Leader && core.ha.dledger_member().is_none_or(Member::has_leader_lease);
     let Core { transactions, clients, consumption, turn, .. } = core;
     while may_check && let Some((group, member_index, command)) = transactions.next_check(turn) {

@@ -1,8 +1,9 @@
 //! Store reads for transactions, which run outside the broker's actor.
 //!
-//! There are three kinds: a chunk of the commit log for the replay, the half message that a request names, and the half
-//! messages that are due for a check-back. A transaction is *given up* after too many check-backs. `generation` changes
-//! with the broker's role, so that stale results can be ignored.
+//! There are three kinds: a chunk of the commit log for the replay that finds the open transactions after a takeover
+//! (`Log`), the half message that a request names (`Requested`), and the half messages that are due for a check-back
+//! (`Due`). A transaction is *given up* after too many check-backs. A *fingerprint* is a hash that all copies of a half
+//! message share. `generation` changes with the broker's role, so that stale results can be ignored.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Transaction records in Java's format (`TransactionalMessageBridge`, `EndTransactionProcessor`).
+//!
+//! Each check-back writes a *copy* of the half message that carries the check count. A transaction is *given up* after
+//! too many check-backs.
 
 use std::sync::Arc;
 

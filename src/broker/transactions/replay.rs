@@ -1,8 +1,9 @@
-//! Commit log replay that finds the open transactions.
+//! Commit log replay that finds the open transactions when a broker starts or takes over as master. The half messages
+//! that it finds are called *inherited*.
 //!
 //! The half message and op queues alone are not enough: Java writes op records seconds after the commits, and never
 //! writes them if it stops in between. A *fingerprint*, a hash that all copies of a half message and its committed
-//! message share, links these records.
+//! message share, links these records. A transaction is *given up* after too many check-backs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

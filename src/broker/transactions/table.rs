@@ -1,4 +1,5 @@
-//! The table of open half messages.
+//! The table of open half messages, that is, those whose transaction has not ended. Each check-back replaces a half
+//! message with a copy at the end of the commit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -24,7 +25,7 @@ pub(super) struct OpenHalf {
     pub(super) physical: PhysicalOffset,
     /// No op record below this offset refers to this half message or a later one.
     pub(super) op_offset: QueueOffset,
-    /// Check rounds skip the half message until this time.
+    /// Check rounds, which send the periodic check-backs, skip the half message until this time.
     pub(super) due: Moment,
     /// The hash that all copies of the half message share. It is known for every half message that was read from the
     /// commit log.

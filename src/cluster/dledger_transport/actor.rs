@@ -2,8 +2,9 @@
 //! this one task, which keeps them in order.
 //!
 //! A member is one broker of a DLedger group. An envelope is a Raft message with its group, sender and recipient. A
-//! stream is the connection between two containers, and a roster is the list of members that a container hosts.
-//! `TransportPlan` makes the routing and dialing decisions, and the actor carries them out.
+//! stream is the connection between two containers. It begins with a greeting, which identifies the sending container.
+//! After that, `Frame::Roster` lists the members that the container hosts, and `Frame::Letters` carries a batch of
+//! envelopes. `TransportPlan` makes the routing and dialing decisions, and the actor carries them out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -218,7 +219,8 @@ impl TransportActor {
         drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.name, task));
     }
 
-    /// Starts the task of a connection that the plan accepted. Without an `id` the connection is closed.
+    /// Starts the task of a connection that the plan accepted. If `id` is `None`, the plan refused the connection, and
+    /// it is closed. `greeting` is sent first on a connection that the other side dialed.
     fn open(&mut self, id: Option<StreamId>, stream: Stream, greeting: Option<Greeting>) {
         let Some(id) = id else { return };
         let (queue, envelopes) = mailbox::bounded(QUEUE_MAX);

@@ -1,6 +1,8 @@
 //! Listener on the port of a member (one broker of a DLedger group). The first four bytes distinguish two kinds of
-//! connections: container streams, which carry Raft messages from another container, and replication connections from
-//! slaves, which are handed off to the member's broker.
+//! connections:
+//! - A container stream carries Raft messages from another container. It begins with a greeting, which consists of the
+//!   magic number `GREETING` and that container's id.
+//! - A replication connection comes from a slave, and is handed off to the member's broker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +17,8 @@ use crate::env::mailbox::Sender;
 use crate::env::{AcceptedConnection, Acceptor, ConnectionLimit, Stream, TaskKind, Tasks, WhenFull};
 use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting};
 
-/// Time that a connection has to send its first bytes. A Java slave sends its first bytes after 5 s.
+/// Time that a connection has to send its first bytes. It must exceed 5 s, because a Java slave waits that long before
+/// it sends anything.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Maximum number of unidentified connections per port; further ones are closed.

@@ -58,7 +58,8 @@ const EVENTS_WAITING_MAX: usize = 256;
 /// Maximum number of replication connections queued for a member's broker.
 const HANDOFF_QUEUE_MAX: usize = 16;
 
-/// Passes connections that are not container streams to the member's broker.
+/// Passes replication connections (all connections that are not from another container's transport) to the member's
+/// broker.
 pub(crate) type HandoffSender = Sender<Stream>;
 
 /// Creates the channel that passes replication connections to a broker.
@@ -112,7 +113,7 @@ pub(crate) struct DledgerTransport {
 }
 
 impl DledgerTransport {
-    /// Starts a transport without members; it is idle until the first one registers.
+    /// Starts a transport without members; it is idle until the first member registers.
     pub(crate) fn start(env: &Env) -> DledgerTransport {
         let (envelopes, envelope_receiver) = mailbox::bounded(ENVELOPES_WAITING_MAX);
         let (events, event_receiver) = mailbox::bounded(EVENTS_WAITING_MAX);
@@ -180,7 +181,7 @@ impl DledgerTransport {
         self.local_links.subscribe()
     }
 
-    /// The local links of the other members of a group in this process.
+    /// Returns the local links of the other members of a group in this process.
     pub(crate) fn local_peers(&self, group_member: &GroupMember) -> BTreeMap<MemberId, LocalLink> {
         let mut others = self.local_links.borrow().get(&group_member.group).cloned().unwrap_or_default();
         others.remove(&group_member.member);

@@ -2,7 +2,8 @@
 //! schedule, and the choice between duplicate streams.
 //!
 //! A stream is the connection between two containers. It carries rosters (the list of members that the sending
-//! container hosts) and envelopes (Raft messages with their group, sender and recipient).
+//! container hosts) and envelopes (Raft messages with their group, sender and recipient). A roster gives each member an
+//! incarnation, a number that changes whenever the member restarts. Times are `Duration`s on the monotonic clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub(super) struct StreamId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ContainerId(pub u128);
 
-/// An effect for the actor to execute.
+/// An action for the transport's task to carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Connect, and report the result to [`TransportPlan::opened`] or [`TransportPlan::dial_failed`].
@@ -169,7 +170,8 @@ impl TransportPlan {
         Some(stream)
     }
 
-    /// Records a failed dial. A refused connection means that the unrouted members at that address have stopped.
+    /// Records a failed dial. If the connection was refused, the members at that address to which no stream leads have
+    /// stopped.
     pub(super) fn dial_failed(&mut self, address: &str, failure: DialError, now: Duration, actions: &mut Vec<Action>) {
         self.back_off(address, now);
         if failure != DialError::Refused {
@@ -353,7 +355,8 @@ mod tests {
         GroupMember { group: group.into(), member: MemberId(member) }
     }
 
-    /// Returns the peers of the test group `g`: member 0 at address `a:1`, member 1 at `b:1` and member 2 at `c:1`.
+    /// Returns the peers of the test group `g`: member 0 at address `a:1`, member 1 at `b:1` and member 2 at `c:1`. The
+    /// helper `roster` builds a roster of that group from (member, incarnation) pairs.
     fn peers() -> Vec<Peer> {
         let peer = |(member, host): (u32, &str)| Peer { member, address: format!("{host}:1") };
         [(0, "a"), (1, "b"), (2, "c")].map(peer).to_vec()

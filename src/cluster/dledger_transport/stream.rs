@@ -2,7 +2,8 @@
 //! writes it.
 //!
 //! Each side sends a greeting with its container id, then a roster (the list of group members that it hosts), then
-//! envelopes (Raft messages with their group, sender and recipient).
+//! envelopes (Raft messages with their group, sender and recipient). `Frame::Letters` is a frame of envelopes.
+//! `env::Stream` is the underlying socket.
 
 use std::io;
 use std::sync::Arc;
@@ -154,7 +155,8 @@ async fn write(
         bytes.clear();
         tokio::select! {
             biased;
-            // The roster goes first, because the peer accepts envelopes only from members that it lists.
+            // The roster goes first, because the other container accepts envelopes only from members listed in this
+            // container's roster.
             changed = roster.changed() => {
                 changed.map_err(|_| CloseCause::Unwanted)?;
                 roster.borrow_and_update().encode(&mut bytes);

@@ -249,7 +249,7 @@ async fn connect_raw(address: &str, container: u128) -> TcpStream {
     stream
 }
 
-/// Whether the other side closes the stream.
+/// Returns whether the other side closes the stream within 20 s.
 async fn is_closed(mut stream: TcpStream) -> bool {
     let mut bytes = Vec::new();
     let read = tokio::time::timeout(Duration::from_secs(20), stream.read_to_end(&mut bytes)).await;

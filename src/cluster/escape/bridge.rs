@@ -1,6 +1,6 @@
 //! The escape bridge of one broker: a mailbox of messages to forward to other masters, and one task per message. A
 //! message "escapes" when a slave acting as master may not store it and sends it to another master (Java:
-//! `EscapeBridge`).
+//! `EscapeBridge`). A candidate is a master that may accept the message.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -217,7 +217,8 @@ impl Bridge {
     }
 
     /// Fetches a topic's route from the NameServers one by one, beginning with those that responded to their last
-    /// request. `is_own_route` is false when `topic` is the auto-create topic rather than the message's topic.
+    /// request. Returns the masters in the route. `is_own_route` is false when `topic` is the auto-create topic rather
+    /// than the message's topic.
     async fn fetch_route(&self, topic: &str, is_own_route: bool) -> Result<Vec<Candidate>, String> {
         let mut servers = self.context.registrar.status();
         servers.sort_by_key(|server| server.reachable != Some(true));

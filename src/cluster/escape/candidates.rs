@@ -17,9 +17,9 @@ pub(crate) struct Candidate {
     pub queues: Option<i32>,
 }
 
-/// Returns the writable masters in a route that have the same cluster but another broker name. An acting master has no
-/// writable queue and is left out. `is_own_route` is false if the route is that of the auto-create topic, whose queue
-/// counts do not apply.
+/// Returns the writable masters in a route that are in the cluster of `identity` (the forwarding broker) but have
+/// another broker name. An acting master has no writable queue and is left out. `is_own_route` is false if the route is
+/// that of the auto-create topic, whose queue counts do not apply to the message's topic.
 pub(crate) fn from_route(route: TopicRouteData, identity: &BrokerIdentity, is_own_route: bool) -> Vec<Candidate> {
     let TopicRouteData { broker_datas, queue_datas, .. } = route;
     let writable = |name: &str| {

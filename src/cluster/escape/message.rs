@@ -33,11 +33,12 @@ pub(crate) struct EscapeMessage {
 }
 
 impl EscapeMessage {
-    /// Converts a message that the broker would have stored; `queues` is the topic's queue count on that broker.
+    /// Converts a message that the broker would have stored; `write_queue_count` is the topic's queue count on that
+    /// broker.
     ///
-    /// The schedule topic accepts no sends, so a message for it goes to its real topic with its delay. Any other
-    /// message has already served its delay, so its delay properties are removed. A dead letter goes to its group's
-    /// retry topic with the retry limit exceeded, so that the master creates the dead letter topic by its own rules.
+    /// The schedule topic accepts no sends, so a message for it goes to its real topic with its delay. The delay of any
+    /// other message has already elapsed, so its delay properties are removed. A dead letter goes to its group's retry
+    /// topic with the retry limit exceeded, so that the master creates the dead letter topic by its own rules.
     pub fn new(message: &NewMessage, identity: &BrokerIdentity, queues: i32) -> EscapeMessage {
         let mut properties = String::from_utf8_lossy(&message.properties).into_owned();
         let (mut topic, mut queue) = (message.topic.to_string(), message.queue);
@@ -80,7 +81,8 @@ impl EscapeMessage {
         let mut command =
             Command { code: request::SEND_MESSAGE_V2, body: self.body.clone().into(), ..Command::default() };
         // The retry limit was already checked at send-back, using the consumer's limit. Pass a limit explicitly,
-        // because the group's own may be lower and would turn a retry message into a dead letter.
+        // because the group's own may be lower and would turn a retry message into a dead letter. For a dead letter,
+        // pass a limit below its reconsume count, so that the master treats it as a dead letter again.
         let retry_limit = self.reconsume_times.saturating_sub(i32::from(self.is_dead_letter));
         let max_reconsume_times = topic_name::is_retry(&self.topic).then_some(retry_limit);
         let header = SendRequest {

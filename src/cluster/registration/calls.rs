@@ -1,4 +1,6 @@
-//! Encoding of requests to a NameServer and parsing of their responses.
+//! Encoding of a broker's requests to a NameServer and parsing of their responses. A broker's group consists of the
+//! brokers that share its broker name. Legacy requests are those that NameServers before 5.0 also support
+//! (`compatibleWithOldNameSrv`).
 
 use bytes::Bytes;
 
@@ -116,7 +118,8 @@ fn broker_request(code: i32, registration: &Registration) -> Command {
     command
 }
 
-/// Returns the heartbeat timeout in milliseconds. Without heartbeats, the NameServer's default of 120 s applies.
+/// Returns the heartbeat timeout (`brokerNotActiveTimeoutMillis`) in milliseconds. Returns `None` for a broker that
+/// sends no heartbeats, so that the NameServer's default of 120 s applies.
 fn not_active_timeout(registration: &Registration) -> Option<i64> {
     let millis = |group: ActingMasterOptions| i64::try_from(group.not_active_timeout.as_millis()).unwrap_or(i64::MAX);
     registration.acting_master.map(millis)

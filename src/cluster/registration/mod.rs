@@ -57,7 +57,8 @@ pub struct Registration {
 /// members of its group (the brokers that share its broker name).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActingMasterOptions {
-    /// Whether the broker is pre-online, in which case it only queries the group's members.
+    /// Whether the broker is pre-online (still catching up before it serves clients). If so, it does not register, and
+    /// only queries the group's members.
     pub is_pre_online: bool,
     /// `brokerHeartbeatInterval`: interval of heartbeats between registrations.
     pub heartbeat_interval: Duration,
@@ -74,7 +75,8 @@ pub struct ActingMasterOptions {
 pub struct DuplicateMaster {
     /// The NameServer's error text.
     pub reason: String,
-    /// Whether the other master has a longer commit log, in which case this one must not replace it when it stops.
+    /// Whether the refused master has a shorter commit log than the live one. If so, it must not take over when the
+    /// live master stops.
     pub has_shorter_log: bool,
 }
 

@@ -1,5 +1,6 @@
 //! The I/O half of the registrar, which registers the container's brokers with the NameServers: a handle for brokers,
-//! one actor task that owns the `RegistrationPlan`, and one short task per call.
+//! one actor task, and one short task per request to a NameServer. The actor owns the `RegistrationPlan`, which decides
+//! when each request is due. An `Upstream` holds the addresses of a slave's master.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -112,8 +113,8 @@ impl Registrar {
         }
     }
 
-    /// Replaces the NameServers (UPDATE_BROKER_CONFIG with `namesrvAddr`). Brokers are not unregistered from dropped
-    /// ones, which may be the same machines under other names and expire silent brokers anyway.
+    /// Replaces the NameServers (UPDATE_BROKER_CONFIG with `namesrvAddr`). Brokers are not unregistered from a removed
+    /// NameServer, because it may still be listed under another name. If it is not, it expires the brokers by itself.
     pub async fn set_name_servers(&self, list: Vec<String>) {
         self.send(Event::SetNameServers(list)).await;
     }
@@ -163,7 +164,7 @@ impl Registrar {
     }
 
     /// Queries this broker's group members and refreshes its registration immediately. Never blocks: if the mailbox is
-    /// full, the periodic query covers it.
+    /// full, the request is dropped and the next periodic query takes its place.
     pub fn query_members(&self, identity: &BrokerIdentity) {
         if self.events.try_send(Event::QueryMembers(identity.clone())).is_err() {
             tracing::debug!(broker = %identity, "the registrar is busy or has stopped");
@@ -175,7 +176,7 @@ impl Registrar {
         self.send(Event::SeekMaster(identity.clone(), seeks_master)).await;
     }
 
-    /// Unregisters all brokers, in parallel, within 3 s, and ends.
+    /// Unregisters all brokers, in parallel, within 3 s, and stops the registrar.
     pub async fn stop(&self) {
         let (done, unregistered) = oneshot::channel();
         self.send(Event::RemoveAll(done)).await;

@@ -17,7 +17,8 @@ enum Event {
     Update(&'static str),
     /// Updates a broker without `forceRegister`, which queries its data version before registering.
     UpdateUnforced(&'static str),
-    /// Updates a broker with a heartbeat every 2 s and a member query every 3 s. The flag marks it as pre-online.
+    /// Updates a broker that has `enableSlaveActingMaster`, with a heartbeat every 2 s and a member query every 3 s.
+    /// The flag marks it as pre-online (still catching up, and not to be registered).
     UpdateActingMaster(&'static str, bool),
     QueryMembers(&'static str),
     Remove(&'static str),

@@ -1,4 +1,5 @@
-//! Options of one broker (Java: `BrokerConfig`).
+//! Options of one broker (Java: `BrokerConfig`). Every type here holds settings, not run-time state. A field's comment
+//! begins with the configuration key that sets it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -72,7 +73,8 @@ impl Broker {
         self.values.effective()
     }
 
-    /// Returns whether the role is decided by an election, either in a DLedger group or by a Controller.
+    /// Returns whether the broker runs in DLedger or Controller mode, where an election decides its role. This says
+    /// nothing about who won: it is true for slaves and followers too.
     #[must_use]
     pub fn is_elected(&self) -> bool {
         self.dledger.is_some() || self.controller_mode.is_some()

@@ -1,4 +1,5 @@
-//! Options of the process: the container, its HTTP endpoint and its NameServer.
+//! Options of the process: the container, its HTTP endpoint, and its embedded Controller, NameServer and Proxy. Every
+//! type here holds settings, not run-time state. A field's comment begins with the configuration key that sets it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -328,7 +329,8 @@ pub struct Proxy {
     /// `maxTransactionRecoverySecond`: maximum delay that a producer may request before a transaction's first
     /// check-back.
     pub recovery_max: Duration,
-    /// `defaultInvisibleTimeMills`: how long a push consumer's message stays invisible unless the Proxy renews it.
+    /// `defaultInvisibleTimeMills`: how long a push consumer's message stays invisible (is "leased") unless the Proxy
+    /// renews it.
     pub lease_time: Duration,
     /// `renewMaxTimeMillis`: maximum total time for which the Proxy renews a push consumer's message.
     pub renew_max: Duration,
@@ -336,13 +338,13 @@ pub struct Proxy {
     pub invisible_min: Duration,
     /// `maxInvisibleTimeMills`.
     pub invisible_max: Duration,
-    /// `grpcClientConsumerMinLongPollingTimeoutMillis`.
+    /// `grpcClientConsumerMinLongPollingTimeoutMillis`: minimum long polling time.
     pub poll_min: Duration,
-    /// `grpcClientConsumerMaxLongPollingTimeoutMillis`.
+    /// `grpcClientConsumerMaxLongPollingTimeoutMillis`: maximum long polling time.
     pub poll_max: Duration,
-    /// `grpcClientConsumerLongPollingBatchSize`.
+    /// `grpcClientConsumerLongPollingBatchSize`: the number of messages that push consumers request at a time.
     pub batch_size: i32,
-    /// `grpcClientProducerMaxAttempts`.
+    /// `grpcClientProducerMaxAttempts`: maximum number of attempts that a producer makes for a send.
     pub send_attempts: i32,
     /// `grpcClientProducerBackoffInitialMillis`.
     pub backoff_initial: Duration,
@@ -352,7 +354,7 @@ pub struct Proxy {
     pub backoff_multiplier: u16,
     /// `channelExpiredTimeout`: time without a call after which the session of a gRPC client expires.
     pub session_timeout: Duration,
-    /// `grpcClientIdleTimeMills`.
+    /// `grpcClientIdleTimeMills`: time without a call after which a connection is closed.
     pub connection_idle: Duration,
     /// `grpcMaxInboundMessageSize`: maximum size of a send request.
     pub send_bytes: usize,

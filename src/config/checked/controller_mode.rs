@@ -11,7 +11,8 @@ use crate::config::values::Values;
 pub struct ControllerMode {
     /// `controllerAddr`: at least one `host:port`.
     pub controllers: Vec<String>,
-    /// `controllerHeartBeatTimeoutMills`.
+    /// `controllerHeartBeatTimeoutMills`: time without a heartbeat after which the Controller replaces this broker as
+    /// master.
     pub heartbeat_timeout: Duration,
     /// `syncBrokerMetadataPeriod`: maximum interval between queries to the Controller for the current master.
     pub metadata_period: Duration,

@@ -18,7 +18,7 @@ pub struct Dledger {
     pub preferred: Vec<u32>,
     /// `raft.learners`: members without a vote.
     pub learners: Vec<u32>,
-    /// `raft.heartbeat_millis`.
+    /// `raft.heartbeat_millis`: interval between the leader's heartbeats.
     pub heartbeat: Duration,
     /// Lower bound of `raft.election_timeout_millis`.
     pub election_min: Duration,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::config::values::Values;
 
-/// A broker's options as a member of its broker group.
+/// A broker's options as a member of its broker group, the master and slaves that share a `brokerName`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// `enableSlaveActingMaster`: the live broker with the smallest id performs the duties reserved for the master.

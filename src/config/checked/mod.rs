@@ -1,7 +1,8 @@
-//! Validated option types. They are built only from values that passed the type and range checks of the key table and
-//! the rules between keys.
+//! Validated option types. They are built only from values that passed the type and range checks of the key table
+//! (`config/keys`) and the rules between keys.
 //!
-//! The options are immutable. A run-time change builds a new [`Broker`] (see `super::update`).
+//! Types such as `Broker`, `Proxy`, `Controller` and `Group` hold the settings of a component, not the running
+//! component. The options are immutable. A run-time change builds a new [`Broker`] (see `super::update`).
 
 mod broker;
 mod container;

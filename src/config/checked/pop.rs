@@ -26,11 +26,11 @@ pub struct Pop {
     pub limits_in_flight: bool,
     /// `popInflightMessageThreshold`.
     pub in_flight_threshold: usize,
-    /// `enableRetryTopicV2`.
+    /// `enableRetryTopicV2`: whether retry topics are named `%RETRY%group+topic` instead of `%RETRY%group_topic` (v1).
     pub retry_v2: bool,
-    /// `retrieveMessageFromPopRetryTopicV1`.
+    /// `retrieveMessageFromPopRetryTopicV1`: whether the v1 retry topic is still read when `retry_v2` is set.
     pub reads_retry_v1: bool,
-    /// `useSeparateRetryQueue`.
+    /// `useSeparateRetryQueue`: whether a retry topic has one queue for each queue of the original topic.
     pub separate_retry_queues: bool,
     /// `popResponseReturnActualRetryTopic`: whether redelivered messages are returned under the name of their retry
     /// topic.

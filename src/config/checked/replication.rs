@@ -26,7 +26,7 @@ pub struct Replication {
     /// `minInSyncReplicas`: the lower bound for `auto_in_sync` and, in Controller mode, the minimum SyncStateSet size.
     /// It is at most `in_sync`.
     pub min_in_sync: u32,
-    /// `totalReplicas`, at least `in_sync`.
+    /// `totalReplicas`: number of replicas in the broker group, including the master. It is at least `in_sync`.
     pub total: u32,
     /// `enableAutoInSyncReplicas`: whether the master waits for fewer replicas when fewer slaves are in sync.
     pub auto_in_sync: bool,

@@ -37,7 +37,7 @@ pub struct StoreOptions {
 }
 
 impl StoreOptions {
-    /// `<root>/consumequeue`: Java 5.5.0 has no key for it.
+    /// Returns the consume queue directory, `<root>/consumequeue`. Java 5.5.0 has no key for it.
     #[must_use]
     pub fn consume_queue(&self) -> PathBuf {
         self.root.join("consumequeue")
@@ -80,7 +80,8 @@ impl StoreOptions {
         self.root.join("lostMessages")
     }
 
-    /// `<root>/reserve`: a file that reserves disk space, so that the broker can still start on a full disk.
+    /// Returns the path `<root>/reserve`. That file reserves disk space, so that the broker can still start on a full
+    /// disk.
     #[must_use]
     pub fn reserve(&self) -> PathBuf {
         self.root.join("reserve")
@@ -113,13 +114,14 @@ impl StoreOptions {
         self.resync_marker()
     }
 
-    /// `<root>/abort`: exists while the broker runs, so finding it at startup indicates a crash.
+    /// Returns the path `<root>/abort`. That file exists while the broker runs, so finding it at startup indicates a
+    /// crash.
     #[must_use]
     pub fn abort(&self) -> PathBuf {
         self.root.join("abort")
     }
 
-    /// `<root>/lock`: prevents two processes from opening the store at once.
+    /// Returns the path `<root>/lock`. That file prevents two processes from opening the store at once.
     #[must_use]
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")

@@ -12,7 +12,7 @@ pub struct Timers {
     pub enabled: bool,
     /// `timerPrecisionMs`: the time span that one slot of the timer wheel covers.
     pub precision_millis: i64,
-    /// `timerMaxDelaySec`.
+    /// `timerMaxDelaySec`, converted to milliseconds: the maximum delay of a timer message.
     pub delay_max_millis: i64,
     /// `timerCongestNumEachSlot`: number of messages in one slot above which further ones for that slot are rejected.
     pub slot_max: i32,

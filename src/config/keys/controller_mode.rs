@@ -1,4 +1,6 @@
 //! Keys of brokers in Controller mode (Java: `BrokerConfig`, `MessageStoreConfig`).
+//!
+//! Each entry has a name, a type, a default and a description. A derived default is given as prose.
 
 use super::{Key, Kind, int, millis};
 

@@ -1,4 +1,7 @@
 //! Keys of DLedger group members (Java: `MessageStoreConfig`, `DLedgerConfig`), and the mqcontainer keys under `raft.`.
+//!
+//! Each entry has a name, a type, a default and a description. A derived default is given as prose. `reloadable` keys
+//! can be changed at run time. `Kind::Span` is a pair of durations in milliseconds, the shorter first.
 
 use super::{Key, Kind, millis};
 

@@ -1,4 +1,7 @@
 //! Keys of lite topics (Java: `BrokerConfig`, `MessageStoreConfig`).
+//!
+//! Each entry has a name, a type, a default and a description. `reloadable` keys can be changed at run time.
+//! `Key::idle` declares a Java key that is accepted but has no effect, and its text gives the reason.
 
 use super::{Key, Kind, int, millis};
 

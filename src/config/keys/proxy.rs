@@ -1,4 +1,7 @@
 //! Keys of `[proxy]` and `rmq-proxy.json` (Java: `ProxyConfig`).
+//!
+//! Each entry has a name, a type, a default and a description. A derived default is given as prose. For a `Refused`
+//! key, any value other than the allowed one is an error.
 
 use super::store::DELAY_LEVELS;
 use super::{I32_MAX, Key, Kind, PORT, Refused, bytes, int, millis};

@@ -1,4 +1,7 @@
 //! Keys of timer messages and their recall (Java: `MessageStoreConfig`, `BrokerConfig`).
+//!
+//! Each entry has a name, a type, a default and a description. `reloadable` keys can be changed at run time, and
+//! `clamped` keys turn an out-of-range value into the nearest bound.
 
 use super::{I32_MAX, Key, Kind, bytes, int, millis};
 use crate::config::units::TimeUnit;

@@ -1,5 +1,5 @@
-//! Switches for Java features that mqcontainer does not support. A configuration that enables one still starts, with a
-//! warning that describes what happens instead.
+//! Switches for Java features that mqcontainer does not support. They are "idle" keys: accepted, but without effect. A
+//! configuration that enables one still starts, with a warning that describes what happens instead.
 
 use super::{Key, Kind};
 

@@ -1,4 +1,6 @@
-//! Tests that the key table, `container.toml` and docs/reference/configuration.md agree.
+//! Tests that the key table, `container.toml` and the reference documentation agree. `BUILT_IN` is the text of
+//! `container.toml`. `document` generates docs/reference/configuration.md, and `ignored_keys` generates
+//! docs/reference/ignored-keys.md.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! A broker's membership in its DLedger group. It connects the broker to the other members for as long as the broker
-//! runs.
+//! runs, through the transport that all members in this process share.
 //!
 //! As in Java (`DLedgerRoleChangeHandler`), a DLedger broker first registers with the NameServers when it knows its
 //! role, and again after each role change.
@@ -56,7 +56,7 @@ impl DledgerMember {
         (Listener::Forwarded(handoff_receiver), known_links, Some(dledger_member))
     }
 
-    /// Makes the started broker reachable for the other members.
+    /// Makes the started broker reachable for the other members. `owner` is its name in logs.
     pub(crate) async fn register(&mut self, owner: &Arc<str>, started: &StartedBroker) {
         let member = Arc::new(started.handle.clone());
         self.transport.register(&self.group_member, self.peers.clone(), member, &started.local_link).await;

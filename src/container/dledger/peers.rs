@@ -35,7 +35,8 @@ pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc
     effective.unwrap_or_else(|_full| Arc::clone(broker))
 }
 
-/// Persists `peers` as the effective peer list.
+/// Persists `peers` as the effective peer list. A failure is not fatal: the next start then uses the previously saved
+/// list.
 pub(super) async fn save(env: &Env, root: &Path, peers: &[Peer]) {
     let (disk, root, text) = (Arc::clone(&env.disk), root.to_owned(), format_peers(peers));
     let written = env.pool.share(1, 1).run(move || write_peers_file(&*disk, &root, &text)).await;

@@ -1,7 +1,12 @@
 //! Conversion of a broker's metrics snapshot to series, with the names that a Java 5.5.0 broker exports.
 //!
-//! A `Source` is a callback that adds samples to the `/metrics` response. The `owner` of a sample is the set of labels
-//! that identifies its broker.
+//! A `Source` is a callback that adds samples to the `/metrics` response. It is called once for each family (metric
+//! name). Each time, `out` collects only that family and ignores other samples; `out.wants` says which one it is. The
+//! `owner` of a sample is the set of labels that identifies its broker.
+//!
+//! A Java broker has several POP revive queues. mqcontainer reports all revive metrics under the `queue_id` label "0".
+//! The POP labels "CK" and "ACK" stand for checkpoint and acknowledgement, and "PUT_OK" is Java's status of a
+//! successful write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +28,8 @@ pub(super) const PROTOCOL: &str = "remoting";
 /// Values of the `storage_type` and `storage_medium` labels.
 const LOCAL_DISK: [&str; 2] = ["local", "disk"];
 
-/// Number of topics, groups or topic-group pairs that one `Source` writes.
+/// Number of topics, groups or topic-group pairs that one `Source` writes. Other tasks can run only between sources, so
+/// each must be short.
 const SLICE_LEN: usize = 32;
 
 /// Returns the sources that write all metrics of one broker's snapshot.

@@ -1,4 +1,8 @@
 //! Request handlers for the paths of the HTTP endpoint.
+//!
+//! In a `BrokerStatus`, `standing` is the Raft status of a DLedger member, `upstream` holds the addresses of a slave's
+//! master, and `replica()` is the status in Controller mode. In the JSON, `copy` is the replication progress, and
+//! `in_doubt` means that the replica may have lost messages.
 
 use std::fmt::Write;
 

@@ -1,8 +1,10 @@
 //! Collection of metrics for `/metrics`: takes a snapshot of every broker and combines them with the process's metrics.
 //!
-//! Process-wide metrics go into a long-lived recorder. All others are added by a `Source`, a callback that runs while
-//! the response is rendered. The `owner` of a sample is the set of labels that identifies its broker or port. A lane is
-//! a class of requests with its own admission limits: send, fetch or control.
+//! Process-wide metrics go into a long-lived recorder. All others are added by a `Source`, a callback that runs once
+//! for each family (metric name) while the response is rendered. The `owner` of a sample is the set of labels that
+//! identifies its broker or port. A lane is a class of requests with its own admission limits: send, fetch or control.
+//! A turn is one batch of work of a broker's task. A broker's `standing` is its Raft status. Held pulls are suspended
+//! long polls.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -204,7 +206,7 @@ impl Scraper {
         self.metrics.counter(&series::POOL_SYNCS, &[]).absolute(pool.sync_count());
     }
 
-    /// Records the traffic between the members of DLedger groups.
+    /// Records the traffic between the members of DLedger groups. The metric calls their Raft messages "letters".
     fn record_dledger_transport(&self) {
         let counters = self.dledger_transport.counters();
         self.metrics.gauge(&series::MEMBERS_STREAMS, &[]).set(to_sample(counters.streams.load(Ordering::Relaxed)));

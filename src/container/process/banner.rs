@@ -1,4 +1,5 @@
-//! Startup banner: the table printed to stdout after every broker has started or failed.
+//! Startup banner: the table printed to stdout after every broker has started or failed. A "joining" broker has started
+//! but still waits for the other brokers of its group.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -66,7 +67,7 @@ pub(crate) fn text(
 }
 
 /// Returns the text of the ROLE column. In Controller mode it is the elected role and the epoch, in a DLedger group the
-/// Raft role and the term, and otherwise the configured role.
+/// Raft role and the term (from `standing`, the Raft status), and otherwise the configured role.
 fn role(broker: &BrokerStatus) -> String {
     if let Some(replica) = broker.replica() {
         return format!("{} epoch {}", broker.role_now(), replica.epoch);

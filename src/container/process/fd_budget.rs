@@ -30,7 +30,8 @@ pub(crate) struct FdBudget {
     pub(crate) store_files: usize,
 }
 
-/// Divides `limit` descriptors between the stores of `brokers` brokers and at most `connections` connections.
+/// Divides `limit` descriptors between the stores of `broker_count` brokers and at most `connections` connections. The
+/// reserve takes at most three quarters of the limit.
 pub(crate) fn allocate(limit: Option<u64>, brokers: usize, connections: usize) -> FdBudget {
     let (brokers, connections) = (brokers.max(1) as u64, connections as u64);
     let limit = limit.unwrap_or(u64::MAX);

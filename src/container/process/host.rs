@@ -39,7 +39,7 @@ pub fn environment(config: &config::Container) -> io::Result<Env> {
 }
 
 /// Returns the source address of the default route, or loopback if there is no route. Connecting a UDP socket sends no
-/// packet.
+/// packet, and 192.0.2.1 is an address reserved for documentation.
 fn local_address() -> IpAddr {
     let routed = || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;

@@ -65,14 +65,15 @@ pub fn run(config: Config, outside: HostEnv) -> Exit {
     }
 }
 
-/// Runs a container until SIGTERM, SIGINT or, unless the process ignores it, SIGHUP.
+/// Runs a container until SIGTERM, SIGINT or, unless the process ignores it, SIGHUP. `outside` gives access to the
+/// host's files and environment variables.
 ///
 /// Prints the table of brokers to stdout after the first start attempt of every broker has succeeded or failed.
 #[must_use]
 pub fn run_to_end(config: Config, outside: HostEnv) -> Outcome {
     fd_budget::raise_limit(config.brokers.len(), config.container.limits.connections);
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        // The extra worker thread is kept as a spare for when a disk hangs.
+        // The extra worker thread is a spare. Commit log appends run on worker threads, so a hung disk can block one.
         .worker_threads(config.container.worker_threads + 1)
         .thread_name("worker")
         .enable_all()

@@ -12,7 +12,8 @@ use crate::protocol::ids::BrokerIdentity;
 
 use crate::cluster::registration::{ActingMasterOptions, Registrar, Registration};
 
-/// Builds the registration that is sent to the NameServers for a broker.
+/// Builds the registration that is sent to the NameServers for a broker. `is_online` is false while the broker is
+/// pre-online, which means that it still waits for the other brokers of its group.
 pub(crate) fn registration(config: &config::Broker, started: &StartedBroker, online: bool) -> Registration {
     let info: RegistrationInfo = started.registrations.borrow().clone();
     let membership = ActingMasterOptions {

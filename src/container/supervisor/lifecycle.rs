@@ -11,7 +11,8 @@
 //! ```
 //!
 //! The startup gate responds to clients with `SYSTEM_BUSY` until it is opened. A broker's "upstream" is the known
-//! addresses of its master.
+//! addresses of its master. Its `owner` is its name in logs and metrics. Its `presence` says whether it is pre-online
+//! or online, or whether its commit log has diverged from another broker's, which `Serving::apart` shows to operators.
 //!
 //! A pre-online (or "joining") broker has started but waits for the other brokers of its group. A broker with
 //! `enableSlaveActingMaster` reports when this phase is over. Until then it is not registered with any NameServer, and
@@ -442,9 +443,9 @@ impl LifecycleTask {
         }
     }
 
-    /// Returns the reason why the broker must not serve if a NameServer has reported another master with its name.
-    /// `previous_refusals` is the number of consecutive earlier starts that failed for this reason. Brokers with an
-    /// elected role are exempt, because the election decides which one is master.
+    /// Returns the reason why the broker must not serve if a NameServer has reported another master with its name, and
+    /// counts that refusal. `previous_refusals` is the number of consecutive earlier starts that failed for this
+    /// reason. Brokers with an elected role are exempt, because the election decides which one is master.
     fn duplicate_master_error(&mut self, previous_refusals: u32) -> Option<String> {
         let duplicates = self.shared.registrar.duplicate_masters();
         let duplicate = duplicates.borrow().get(&self.config.identity).cloned();

@@ -264,8 +264,9 @@ impl Supervisor {
         lifecycle
     }
 
-    /// Divides the file descriptors and the memory budget for in-flight requests among `brokers` brokers. Returns the
-    /// open file limit for one store.
+    /// Divides the file descriptors and the memory budget for in-flight requests among `broker_count` brokers, and
+    /// applies the new limits to the transport. Each broker or service gets one share of that budget for each lane
+    /// (class of requests). Returns the open file limit for one store.
     fn allocate_resources(&self, brokers: usize) -> usize {
         let connections = self.config.container.limits.connections;
         let descriptors = fd_budget::allocate(fd_budget::limit(), brokers, connections);

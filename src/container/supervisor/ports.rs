@@ -1,4 +1,5 @@
-//! The two client ports of a broker, and the startup gate between them and the broker.
+//! The two client ports of a broker, and the startup gate between them and the broker. The second is called the fast
+//! port (RocketMQ's VIP channel). Admission control limits the requests in flight.
 //!
 //! ```text
 //! listenPort ------\

@@ -16,7 +16,9 @@ use crate::store::Progress;
 
 use super::store_dirs::check_empty_store;
 
-/// Starts the broker in a separate task, so that a panic during startup fails the broker and not its lifecycle task.
+/// Starts the broker in a separate task, so that a panic during startup fails the broker and not the task that
+/// supervises and restarts it. `owner` is the broker's name in logs, and `other_roots` are the store directories of the
+/// container's other brokers.
 pub(super) async fn start_broker(
     env: &Env,
     owner: &Arc<str>,
@@ -56,7 +58,8 @@ pub(super) async fn resolve_hosts(broker: &Arc<config::Broker>) -> Result<Arc<co
     Ok(Arc::new(broker.with_addresses(Addresses { client, ha })))
 }
 
-/// Resolves `name`, or returns `configured` if there is none. Prefers IPv4, because older clients do not support IPv6.
+/// Resolves `name`, or returns `configured` if there is none. `key` is the configuration key for error messages.
+/// Prefers IPv4, because older clients do not support IPv6.
 async fn resolve(key: &str, name: Option<&str>, configured: IpAddr) -> Result<IpAddr, String> {
     let Some(name) = name else { return Ok(configured) };
     let found = lookup_host((name, 0)).await.map_err(|error| format!("{key} = {name} has no address: {error}"))?;

@@ -1,7 +1,8 @@
 //! Broker status, as shown by `/readyz`, `/brokers`, the metrics and the startup banner.
 //!
 //! The state "joining" is RocketMQ's pre-online phase: the broker has started but waits for the other brokers of its
-//! group. A "turn" is one iteration of a broker's event loop, in which it handles a batch of inputs.
+//! group. A "turn" is one iteration of a broker's event loop, in which it handles a batch of inputs. In Controller
+//! mode, a "fenced" broker is a master that rejects sends.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -222,6 +223,7 @@ impl BrokerStatus {
     }
 
     /// Explains why a replica is ready without a reachable source, or why it is not ready. Empty if it has caught up.
+    /// The text follows the state's name, as in "serving: but lacks ...".
     fn replication_detail(&self, progress: &CatchUpStatus) -> String {
         let kind = if self.group.is_some() { "leader" } else { "master" };
         let Some(source) = self.replication_source() else { return format!("no {kind} is known") };

@@ -23,6 +23,9 @@ use crate::store::NewMessage;
 
 /// A minimal container for starting brokers. `brokers[0]` is the slave whose messages escape. It is not started, so
 /// `lifecycles[0]` belongs to `brokers[1]`, the first master.
+///
+/// `start` takes extra TOML lines for the slave, and a name and extra TOML lines for each master. `message` builds a
+/// message for queue 2.
 pub(super) struct Fixture {
     pub(super) shared: Arc<Shared>,
     pub(super) brokers: Vec<Arc<config::Broker>>,

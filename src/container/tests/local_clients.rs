@@ -1,4 +1,7 @@
 //! Tests that in-process clients get the same broker state as socket clients, and that it is released when they close.
+//!
+//! The one-letter fields of a send are those of `SEND_MESSAGE_V2`: a = producer group, b = topic, c = default topic, d
+//! = its queue count, e = queue id, f = sysFlag, g = born time, h = flag. Held pulls are suspended long polls.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

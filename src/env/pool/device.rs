@@ -77,7 +77,9 @@ struct SyncQueue {
 }
 
 impl SyncQueue {
-    /// Takes the requests to serve together with request `id`. Returns none if an earlier `syncfs` has served it.
+    /// Removes and returns request `id`, and all other waiting requests if one `syncfs` can serve them. In that case,
+    /// no other `syncfs` may start until this one has succeeded. Returns an empty list if an earlier `syncfs` has
+    /// served request `id`.
     fn take(&mut self, id: u64) -> Vec<SyncCallback> {
         let Some(sync) = self.waiting.remove(&id) else { return Vec::new() };
         if !self.can_group_sync || self.waiting.len() + 1 < GROUP_SYNC_MIN {

@@ -47,9 +47,9 @@ struct Queue {
     limit: usize,
     /// Carries one wakeup per submitted job. A thread that finds no eligible job waits for the next wakeup.
     wake: Sender<()>,
-    /// Threads that run a job now.
+    /// Number of threads that are running a job.
     running: AtomicUsize,
-    /// Jobs that have run.
+    /// Number of finished jobs.
     completed: AtomicU64,
 }
 
@@ -91,7 +91,7 @@ pub struct IoPool {
 #[derive(Debug, thiserror::Error)]
 #[error("the I/O pool is full: {waiting} jobs of this broker are queued or running, the limit is {limit}")]
 pub struct PoolFull {
-    /// Jobs of the share that wait or run.
+    /// Number of the share's jobs that are queued or running.
     pub waiting: usize,
     /// The share's job limit.
     pub limit: usize,

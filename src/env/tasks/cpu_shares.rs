@@ -15,7 +15,8 @@ const LEAD_MAX_NANOS: u64 = 500_000;
 /// How far the virtual time of a lightly loaded share may lag behind that of the waiting shares. This exceeds
 /// [`LEAD_MAX_NANOS`], so such a share runs first.
 const CREDIT_MAX_NANOS: u64 = 1_000_000;
-/// The largest lead in virtual time that a share keeps from running while the others were idle. Any more is discarded.
+/// Maximum lead in virtual time that a share can build up by running while the others are idle. Any excess is
+/// discarded, so that the share is not held back for long afterwards.
 const DEBT_MAX_NANOS: u64 = 10_000_000;
 /// Maximum time charged for one poll. A poll that seems longer was descheduled by the kernel.
 const RUN_MAX_NANOS: u64 = 500_000;
@@ -39,7 +40,7 @@ pub(super) struct CpuShare {
     virtual_time: AtomicU64,
     /// Tasks that were woken and have not run since.
     waiting: AtomicUsize,
-    /// When the virtual times are next compared.
+    /// The monotonic time in nanoseconds at which the virtual times are next compared.
     next_check_at: AtomicU64,
 }
 
@@ -89,7 +90,8 @@ impl CpuShare {
     }
 
     /// Returns whether a task may run at `now`, in nanoseconds. If not, it must retry after the other tasks in its
-    /// thread's queue.
+    /// thread's queue. Also clamps the share's virtual time to the credit and debt limits, and schedules the next
+    /// comparison.
     pub(super) fn may_run(&self, now: u64) -> bool {
         if now < self.next_check_at.load(Relaxed) {
             return true;

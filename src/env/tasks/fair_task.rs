@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Every wakeup goes through the task's `WakeTracker`, so a thread also knows whether it holds a woken task that has
-//! not run yet ([`is_lifo_slot_occupied`]). The protection against a hung disk (`hung_disk.rs`) needs to know that.
+//! not run yet ([`is_lifo_slot_occupied`]). The protection against a hung disk (`hung_disk.rs`) must move such a task
+//! away before the thread blocks.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -30,7 +30,8 @@ const WARN_AFTER_CHECKS: usize = 20;
 pub(super) struct DiskWatchdog {
     /// The start time of each operation in progress.
     start_times: Mutex<Vec<u64>>,
-    /// Whether an operation is hung, or the spare worker is not monitoring yet.
+    /// Whether disk I/O must use `block_in_place`, because an operation is hung or the spare worker is not monitoring
+    /// yet.
     may_hang: AtomicBool,
     /// Whether a spare worker has been started.
     has_spare_worker: AtomicBool,
@@ -78,8 +79,8 @@ impl DiskWatchdog {
         }
     }
 
-    /// Returns whether an operation is hung. If not, the caller must check again soon, from a thread that runs no other
-    /// task.
+    /// Updates `needs_block_in_place` and returns whether an operation is hung. If none is, the caller must call this
+    /// again soon, from a thread that runs no other task.
     pub(super) fn check(&self) -> bool {
         let hangs = self.is_any_overdue();
         self.may_hang.store(hangs, Ordering::Relaxed);

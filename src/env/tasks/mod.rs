@@ -40,7 +40,7 @@ pub enum TaskKind {
     BrokerStart,
     /// Owns one broker. Cancel: graceful shutdown. Error or panic: the supervisor restarts the broker with backoff.
     BrokerActor,
-    /// Copies the metadata that is not in the commit log from a slave's master. Cancel: ends. Error: logged and
+    /// Copies the metadata that is not in the commit log from the master to a slave. Cancel: ends. Error: logged and
     /// retried.
     Slave,
     /// Forwards an acting master's messages to other masters. Cancel: abandons the forwarding; the messages remain in
@@ -143,7 +143,8 @@ impl Tasks {
         self.tracker.wait().await;
     }
 
-    /// Whether other tasks of the same owner were woken and wait for a thread.
+    /// Returns whether other tasks of this CPU share were woken and wait for a thread. Without a share that is unknown,
+    /// and the result is true.
     #[must_use]
     pub fn has_waiting_tasks(&self) -> bool {
         self.share.as_ref().is_none_or(|share| share.has_waiting())

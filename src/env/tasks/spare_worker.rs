@@ -5,9 +5,10 @@
 //! runtime.
 //!
 //! Invariant: the blocked thread holds no other task, and another worker has taken over sockets and timers
-//! ([`hand_over`]). Tokio keeps a task that has yielded in a list from which other workers cannot steal, so the
-//! hand-over could miss it. Server code therefore never calls `yield_now`, and wraps every future that has its own
-//! waker in `unconstrained`.
+//! ([`try_hand_over_tasks`]). Tokio keeps a task that has yielded in a list from which other workers cannot steal, so
+//! the hand-over could miss it. Server code therefore never calls `yield_now`. It also wraps every future that has its
+//! own waker in tokio's `unconstrained`, because tokio puts such a future's wakeup in the same list when the task's
+//! cooperative budget runs out.
 
 #![expect(clippy::disallowed_methods, reason = "these tasks have no owner and end with the runtime")]
 
@@ -48,8 +49,9 @@ pub(super) fn start(watchdog: Arc<DiskWatchdog>) {
     });
 }
 
-/// Returns whether other workers have stolen all tasks of this thread, so that the caller may block it. They steal the
-/// oldest task first, and the worker that is woken for that polls sockets and timers from then on.
+/// Offers this thread's tasks to the other workers, and returns whether they have stolen all of them, so that the
+/// caller may block the thread. Workers steal the oldest task first, so an empty task spawned last serves as the
+/// marker. The worker that is woken to steal polls sockets and timers from then on.
 fn hand_over() -> bool {
     wake_out_of_budget_tasks();
     let last = tokio::spawn(async {});

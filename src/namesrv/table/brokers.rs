@@ -33,13 +33,14 @@ pub struct Registration {
     pub zone: Option<String>,
     /// `heartbeatTimeoutMillis`; 120 s when absent.
     pub heartbeat_timeout: Option<Duration>,
-    /// `enableActingMaster`. Brokers before 5.0 do not send it, and the topics of their slaves are ignored.
+    /// `enableActingMaster`. `None` for brokers before 5.0, which do not send it; the topics that such slaves register
+    /// are ignored.
     pub acting_master: Option<bool>,
     /// Version of the topics.
     pub version: DataVersion,
     /// All topics, or those that changed.
     pub topics: BTreeMap<String, TopicConfig>,
-    /// Static topics.
+    /// The queue mappings of static topics, by topic.
     pub mappings: BTreeMap<String, TopicQueueMappingInfo>,
     /// Filter servers of old brokers.
     pub filter_servers: Vec<String>,
@@ -52,7 +53,7 @@ pub struct Registered {
     pub master: Option<(String, String)>,
     /// A notification for the group, if its lowest id has changed.
     pub notify: Option<MinBrokerChanged>,
-    /// The broker was not known before.
+    /// Whether the broker was not registered before.
     pub is_new: bool,
     /// Whether the registration was ignored because another address holds this id with a newer state version. The
     /// response is still success, as in Java.

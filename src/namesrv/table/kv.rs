@@ -12,7 +12,7 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The reason why a value was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KvRefused {
-    /// Empty namespace or key.
+    /// The namespace or the key is empty. The error text is Java's.
     #[error("namespace or key is null")]
     Unnamed,
     /// The size limit would be exceeded.

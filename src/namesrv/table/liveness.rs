@@ -1,5 +1,6 @@
 //! Heartbeats, and the four ways in which a broker is removed from the route table: unregistration, a closed
-//! connection, a heartbeat timeout, and replacement by another broker's registration.
+//! connection, a heartbeat timeout, and replacement by another broker's registration. A group is the set of brokers
+//! that share a broker name.
 //!
 //! Java decides in one thread and removes in another, so a broker that registers again in between loses its new
 //! registration (apache/rocketmq#11043). It also overlooks all but one of the brokers that share a connection. Here the

@@ -110,7 +110,7 @@ pub struct Table {
 struct Group {
     cluster: String,
     zone: Option<String>,
-    /// The last registrant's `enableActingMaster`.
+    /// `enableActingMaster` of the member that registered last.
     acting_master: bool,
     members: BTreeMap<BrokerId, Member>,
 }

@@ -37,8 +37,8 @@ impl Table {
         Some(route)
     }
 
-    /// Returns a group (the brokers of one broker name) as clients see it. If `acting` is true, the group has no master
-    /// and it has `enableActingMaster`, then its member with the lowest id is listed as the master.
+    /// Returns a group (the brokers of one broker name) as clients see it. The member with the lowest id is listed as
+    /// the master if `may_show_acting_master` is true, the group has no master, and the group has `enableActingMaster`.
     pub(super) fn broker_data(&self, name: &str, acting: bool) -> Option<BrokerData> {
         let group = self.groups.get(name)?;
         let mut broker_addrs: BTreeMap<_, _> =

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::heartbeat::SubscriptionData;
 
-/// Java: `QueryConsumeQueueResponseBody` (321 QUERY_CONSUME_QUEUE).
+/// A range of consume queue entries, which Java calls units. Java: `QueryConsumeQueueResponseBody` (321
+/// QUERY_CONSUME_QUEUE).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeQueueUnits {

@@ -12,8 +12,8 @@ use crate::protocol::ids::Millis;
 pub struct DataVersion {
     /// The number of changes since the table was created.
     pub counter: i64,
-    /// The state machine version, which orders the tables of successive masters in Controller mode; 0 outside
-    /// Controller mode.
+    /// The state machine version, which orders the tables of successive masters in Controller mode. A DLedger member
+    /// stores the commit log offset at which its newest committed change ends. Otherwise it is 0.
     pub state_version: i64,
     /// Time of the last change in milliseconds.
     pub timestamp: i64,
@@ -26,7 +26,8 @@ impl DataVersion {
         DataVersion { timestamp: now.0, ..DataVersion::default() }
     }
 
-    /// Advances the version for a change made at `now`.
+    /// Advances the version in place for a change made at `now`: increments the counter, and sets the time and state
+    /// version.
     pub fn next(&mut self, now: Millis, state_version: i64) {
         self.timestamp = now.0;
         self.state_version = state_version;

@@ -84,6 +84,9 @@ mod base64_text {
 
 /// The body of a revive topic record. It covers Java's `PopCheckPoint`, `AckMsg` and `BatchAckMsg`, which share their
 /// key fields; the record's tag identifies the type.
+///
+/// `start` is the checkpoint's start offset and `messages` is its number of messages. `suspended` means that a
+/// redelivery does not count as another attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ReviveBody<'a> {
@@ -100,7 +103,7 @@ pub(crate) struct ReviveBody<'a> {
     pub broker_name: Cow<'a, str>,
     #[serde(rename = "c", alias = "consumerGroup")]
     pub group: Cow<'a, str>,
-    /// The distance of each checkpointed message from `start`. If empty, the offsets are consecutive.
+    /// For each checkpointed message, its queue offset minus `start`. If empty, the offsets are consecutive.
     #[serde(rename = "d", skip_serializing_if = "Vec::is_empty")]
     pub distances: Vec<i64>,
     #[serde(rename = "it", skip_serializing_if = "Option::is_none")]
@@ -129,7 +132,8 @@ pub(crate) struct CheckpointExtras<'a> {
     /// `attemptId` of the pop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<Cow<'a, str>>,
-    /// The location to which each message was copied before its commit log file was deleted.
+    /// For each message, the queue offset of the copy that was made in the topic `rmq_sys_pop_kept` before its commit
+    /// log file was deleted, or `None` if it was not copied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<Option<i64>>,
     /// For ordered consumption: the message was acknowledged, but the acknowledgement takes effect only once an earlier
@@ -143,7 +147,8 @@ pub(crate) struct CheckpointExtras<'a> {
     /// How often each message was redelivered from its original queue position.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repeats: Vec<i32>,
-    /// The pop time of each message's first handle.
+    /// For each message, the pop time of its first receipt handle. Changing the invisible time issues a new handle with
+    /// a later pop time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub since: Vec<i64>,
 }

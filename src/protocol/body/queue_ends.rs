@@ -1,4 +1,5 @@
-//! Body of `codes::own::QUEUE_ENDS`, in which one mqcontainer broker sends the max offsets of its queues to another.
+//! Body of `codes::own::QUEUE_ENDS`, in which one mqcontainer broker sends the max offsets (the "ends") of its queues
+//! to another.
 
 use std::collections::BTreeMap;
 

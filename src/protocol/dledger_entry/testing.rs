@@ -6,7 +6,7 @@ use super::EntryId;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{NewRecord, encode, patch};
 
-/// The message fields that tests vary.
+/// The message fields that tests vary. `prepared_transaction_offset` is the commit log offset of a half message, or 0.
 pub(crate) struct Message<'a> {
     pub(crate) topic: &'a str,
     pub(crate) queue_offset: i64,
@@ -49,7 +49,8 @@ pub(crate) fn record_at(position: i64, topic: &str, body: &[u8]) -> Vec<u8> {
     record(position, &Message { topic, body, ..Message::default() })
 }
 
-/// Wraps `body` in a DLedger entry for the given position.
+/// Wraps `body` in a DLedger entry for the given position. `magic` is the entry's type: 1 for a message, 2 for a no-op
+/// and 3 for a membership change. The entry's header has 48 bytes.
 pub(crate) fn encode_entry(magic: i32, id: EntryId, position: i64, body: &[u8]) -> Vec<u8> {
     let size = i32::try_from(body.len()).unwrap();
     let mut bytes = [magic, size + 48].map(i32::to_be_bytes).concat();

@@ -144,7 +144,8 @@ header! {
 }
 
 header! {
-    /// The header of every request between mqcontainer Controllers.
+    /// The header of every request between mqcontainer Controllers. Besides addressing the message, it reports how far
+    /// the sender's Raft state has progressed.
     PeerHeader<'a> = "ControllerPeerHeader" {
         /// `controllerDLegerGroup`.
         group: &'a str => "group",
@@ -156,7 +157,8 @@ header! {
         kind: &'a str => "kind",
         /// The term of the latest state entry that the sender has persisted.
         term: i32 => "term",
-        /// The Raft index of that entry.
+        /// The Raft index of that entry. It has the type of a commit log offset because the Raft code is shared with
+        /// DLedger groups.
         index: PhysicalOffset => "index",
         /// Milliseconds since the sender last had contact with a leader or was leader itself.
         leaderless_millis: i64 => "leaderlessMillis",

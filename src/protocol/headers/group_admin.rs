@@ -114,7 +114,7 @@ header! {
         dest_group: &'a str => "destGroup",
         /// If set, restricts the request to this topic.
         topic: Option<&'a str> => "topic",
-        /// Whether the group is offline; unused by brokers.
+        /// If true, the offsets are cloned without checking that the source group currently subscribes to the topic.
         offline: bool => "offline" or false,
     }
 }

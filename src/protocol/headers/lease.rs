@@ -9,14 +9,15 @@ header! {
     /// The replica's state, added to a heartbeat (904 BROKER_HEARTBEAT). A heartbeat with these fields expects a
     /// response.
     ReplicaReport = "ReplicaReport" {
-        /// The replica's incarnation id, which identifies one run of the broker. It is chosen at random at each start.
+        /// The replica's incarnation id (its "life"), which identifies one run of the broker. It is chosen at random at
+        /// each start.
         life: i64 => "life",
         /// The newest master epoch that the replica has accepted.
         known_epoch: i32 => "knownEpoch",
-        /// The newest master epoch that the replica has given up. It will never again write as master in this epoch or
-        /// an earlier one.
+        /// The newest master epoch that the replica has given up ("spent"). It will never again write as master in this
+        /// epoch or an earlier one.
         spent_epoch: i32 => "spentEpoch",
-        /// Whether the replica suspects log loss: it may have lost data that it has acknowledged.
+        /// Whether the replica suspects log loss (is "in doubt"): it may have lost data that it has acknowledged.
         in_doubt: bool => "inDoubt" or false,
         /// Whether the replica is unfit to be master because its disk is full or stalled.
         unfit: bool => "unfit" or false,
@@ -36,7 +37,7 @@ header! {
         master_id: Option<BrokerId> => "masterBrokerId",
         /// The master's address for clients.
         master_address: Option<&'a str> => "masterAddress",
-        /// The incarnation id under which the master was elected; absent for a Java broker.
+        /// The incarnation id (`ReplicaReport::life`) under which the master was elected; absent for a Java broker.
         master_life: Option<i64> => "masterLife",
         /// The lease duration, during which no other replica is elected; 0 unless the recipient is the master.
         lease_millis: i64 => "leaseMillis",
@@ -50,17 +51,18 @@ header! {
 }
 
 header! {
-    /// Extra field of CONTROLLER_ALTER_SYNC_STATE_SET, and of CONTROLLER_APPLY_BROKER_ID when a replica applies for its
-    /// previous id.
+    /// Extra field that marks a request to alter the SyncStateSet (CONTROLLER_ALTER_SYNC_STATE_SET) as a fencing
+    /// request. A replica also adds it to CONTROLLER_APPLY_BROKER_ID when it applies for its previous id.
     AlterFence = "AlterFence" {
-        /// Whether this is a fencing request. The SyncStateSet may be unchanged; its new epoch invalidates requests
-        /// that are still in flight.
+        /// Whether this is a fencing request. Such a request may leave the SyncStateSet unchanged. Its purpose is to
+        /// raise the set's epoch, which invalidates earlier requests that are still in flight.
         fences: bool => "fences" or false,
     }
 }
 
 header! {
-    /// Extra fields of request 906 EXCHANGE_BROKER_HA_INFO and its response between two mqcontainer replicas.
+    /// Extra fields of request 906 EXCHANGE_BROKER_HA_INFO and its response, with which two mqcontainer replicas
+    /// identify themselves to each other.
     ReplicaGreeting<'a> = "ReplicaGreeting" {
         /// The sender's broker id.
         broker_id: BrokerId => "brokerId",

@@ -2,7 +2,7 @@
 //! requests.
 //!
 //! ```text
-//! ExtFields --decode--> XRequest<'_> (borrows the strings) --> requests/ --> XResponse --encode--> ExtFields
+//! ExtFields --decode--> XRequest<'_> (borrows the strings) --> handler --> XResponse --encode--> ExtFields
 //! ```
 //!
 //! Each struct gives the name of its Java class, and each field gives its name on the wire. As in Java, unknown fields
@@ -31,7 +31,7 @@ pub mod transaction;
 use super::command::ExtFields;
 use super::ids::{BrokerId, Millis, PhysicalOffset, QueueId, QueueOffset};
 
-/// A missing or malformed header field. The response has code 1 and this error's text.
+/// A missing or malformed header field. The response has code 1 (SYSTEM_ERROR) and this error's text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// A required field is absent.

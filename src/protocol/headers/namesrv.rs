@@ -4,8 +4,8 @@
 use super::header;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
-/// The namespace of the NameServer's key-value configuration in which Proxies store each topic's queue layout. The key
-/// is the topic name, and the value lists the topic's brokers.
+/// The namespace of the NameServer's key-value configuration in which Proxies store each topic's queue layout: the
+/// brokers and queue counts over which message groups are hashed. The key is the topic name.
 pub(crate) const QUEUE_LAYOUTS: &str = "PROXY_QUEUE_LAYOUT";
 
 header! {
@@ -58,7 +58,7 @@ header! {
     /// Extra field that an mqcontainer NameServer adds when it rejects a master because another master with the same
     /// broker name is alive.
     SecondMasterResponse = "RegisterBrokerResponseHeader" {
-        /// Whether the rejected master's commit log is behind that of the registered master.
+        /// Whether the rejected master has less data: its commit log is behind that of the registered master.
         has_less: Option<bool> => "hasLess",
     }
 }

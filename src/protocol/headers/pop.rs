@@ -190,16 +190,19 @@ header! {
 }
 
 header! {
-    /// Extra field that an mqcontainer Proxy adds to a pop. Java ignores it.
+    /// Extra field that an mqcontainer Proxy adds to a pop for a push consumer. The Proxy keeps renewing the invisible
+    /// time of such messages, and calls each short period a lease. Java ignores the field.
     LeaseTime = "PopMessageRequestHeader" {
-        /// An invisible time in milliseconds, which the broker uses instead of `invisibleTime` if its receipt handles
-        /// stay valid when their invisible time is extended. The response shows which of the two was applied.
+        /// A short invisible time in milliseconds, so that messages are soon redelivered if the Proxy dies. A broker
+        /// uses it instead of `invisibleTime` only if its receipt handles stay valid across renewals. The response
+        /// shows which of the two was applied.
         lease_time: Option<i64> => "leaseTime",
     }
 }
 
 header! {
-    /// Extra field that an mqcontainer Proxy adds to a change of the invisible time. Java ignores it.
+    /// Extra field that an mqcontainer Proxy adds when it changes the invisible time on its own initiative, so that it
+    /// cannot undo a later change by the consumer. Java ignores it.
     ExactHandle = "ChangeInvisibleTimeRequestHeader" {
         /// Whether to reject the request if the invisible time has changed since this handle was issued.
         exact_handle: bool => "exactHandle" or false,

@@ -1,5 +1,8 @@
 //! Headers of `codes::own::WATCH_TABLES`, the long poll with which an mqcontainer slave watches its master's metadata
 //! tables.
+//!
+//! The version of a table is a change counter together with `life`, the start time of the master. The start time is
+//! needed because the counters restart whenever the master does.
 
 use super::header;
 use crate::protocol::ids::{BrokerId, Millis};
@@ -9,7 +12,8 @@ header! {
     WatchTablesRequest = "WatchTablesRequest" {
         /// The slave's broker id.
         broker_id: BrokerId => "brokerId",
-        /// The start time of the master process (its incarnation) that the change counters refer to.
+        /// The start time of the master that the change counters refer to. It identifies one run (one "life") of the
+        /// master.
         life: Millis => "life",
         /// Change counter of the topic table.
         topics: i64 => "topics",
@@ -19,7 +23,7 @@ header! {
         consumer_offsets: i64 => "consumerOffsets",
         /// Change counter of the delay offsets.
         delay_offsets: i64 => "delayOffsets",
-        /// How long the master may hold the request.
+        /// How long the master may hold the request, in milliseconds.
         wait_millis: i64 => "waitMillis",
     }
 }
@@ -27,7 +31,8 @@ header! {
 header! {
     /// The master's current table versions.
     WatchTablesResponse = "WatchTablesResponse" {
-        /// The start time of this incarnation of the master. The change counters restart with each incarnation.
+        /// The master's start time, which identifies this run (this "life") of the master. The change counters restart
+        /// with each run.
         life: Millis => "life",
         /// Change counter of the topic table.
         topics: i64 => "topics",
@@ -37,7 +42,8 @@ header! {
         consumer_offsets: i64 => "consumerOffsets",
         /// Change counter of the delay offsets.
         delay_offsets: i64 => "delayOffsets",
-        /// Whether the master is handing over its role. The slave must then fetch all tables before its next request.
+        /// Whether the master is handing over its role. Despite the name, it does not refer to paging. The slave must
+        /// then fetch all tables before its next request.
         is_last: bool => "isLast" or false,
     }
 }

@@ -125,6 +125,9 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Lenient<A> {
 
 /// Defines a visitor that forwards the given `visit_*` methods to the wrapped visitor. Any other input is an error that
 /// names the expected type.
+///
+/// The visitors are named after the type that they produce: `Members` a map or struct, `Elements` a sequence,
+/// `Optional` an option, `Truth` a boolean, `Number` a number and `Text` a string.
 macro_rules! visitor {
     ($name:ident { $($body:tt)* }) => {
         struct $name<V>(V);

@@ -14,7 +14,8 @@ use crate::protocol::topic_name::{self, RETRY_PREFIX};
 /// Capacity that usually suffices for the numeric fields of a handle.
 const NUMERIC_FIELDS_BYTES: usize = 80;
 
-/// Where a popped message is stored: in the topic that was asked for, or in the group's retry topic for it.
+/// Where a popped message is stored: in the topic that was popped, or in the group's retry topic for it (Java: the
+/// retry flag of `extraInfo`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Source {

@@ -4,6 +4,8 @@
 //! broker: OffsetInfos --PopResponse--> consumer: Receipts --for each record--> Handle --extraInfo of an ack--> broker
 //! ```
 //!
+//! `OffsetInfos` builds the offset fields of a pop response, and `Receipts` is the parsed form of that response.
+//!
 //! Invariant: encoding and then parsing gives the original value.
 
 mod handle;

@@ -11,7 +11,7 @@ pub const DELAY_TIME_LEVEL: &str = "DELAY";
 /// mqcontainer only: the queue of the original topic that a retry comes from, so that an offset reset of one queue
 /// finds its retries.
 pub const ORIGIN_QUEUE_ID: &str = "ORIGIN_QUEUE_ID";
-/// Java: `PROPERTY_RETRY_TOPIC`.
+/// On a retry, the topic to which the message was first sent. Java: `PROPERTY_RETRY_TOPIC`.
 pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
 /// Java: `PROPERTY_ORIGIN_GROUP`.
 pub const ORIGIN_GROUP: &str = "ORIGIN_GROUP";
@@ -43,11 +43,11 @@ pub const TRANSFER_FLAG: &str = "TRANSFER_FLAG";
 pub const CORRECTION_FLAG: &str = "CORRECTION_FLAG";
 /// Java: `PROPERTY_MQ2_FLAG`.
 pub const MQ2_FLAG: &str = "MQ2_FLAG";
-/// Java: `PROPERTY_RECONSUME_TIME`.
+/// The number of consumption retries so far; despite the name, it is not a time. Java: `PROPERTY_RECONSUME_TIME`.
 pub const RECONSUME_TIME: &str = "RECONSUME_TIME";
 /// Java: `PROPERTY_MSG_REGION`.
 pub const MSG_REGION: &str = "MSG_REGION";
-/// Java: `PROPERTY_TRACE_SWITCH`.
+/// Whether message tracing is enabled on the broker. Java: `PROPERTY_TRACE_SWITCH`.
 pub const TRACE_SWITCH: &str = "TRACE_ON";
 /// The unique message id that the client generates.
 pub const UNIQ_KEY: &str = "UNIQ_KEY";
@@ -67,7 +67,7 @@ pub const INNER_NUM: &str = "INNER_NUM";
 pub const INNER_BASE: &str = "INNER_BASE";
 /// Java: `DUP_INFO`.
 pub const DUP_INFO: &str = "DUP_INFO";
-/// Java: `PROPERTY_CHECK_IMMUNITY_TIME_IN_SECONDS`.
+/// The minimum time before the first check-back of a transaction. Java: `PROPERTY_CHECK_IMMUNITY_TIME_IN_SECONDS`.
 pub const CHECK_IMMUNITY_TIME_IN_SECONDS: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
 /// Java: `PROPERTY_TRANSACTION_PREPARED_QUEUE_OFFSET`.
 pub const TRANSACTION_PREPARED_QUEUE_OFFSET: &str = "TRAN_PREPARED_QUEUE_OFFSET";
@@ -91,7 +91,7 @@ pub const PUSH_REPLY_TIME: &str = "PUSH_REPLY_TIME";
 pub const CLUSTER: &str = "CLUSTER";
 /// Java: `PROPERTY_MESSAGE_TYPE`.
 pub const MESSAGE_TYPE: &str = "MSG_TYPE";
-/// Java: `PROPERTY_POP_CK`.
+/// The receipt handle of a popped message; CK stands for checkpoint. Java: `PROPERTY_POP_CK`.
 pub const POP_CK: &str = "POP_CK";
 /// Java: `PROPERTY_POP_CK_OFFSET`.
 pub const POP_CK_OFFSET: &str = "POP_CK_OFFSET";
@@ -105,9 +105,9 @@ pub const LITE_TOPIC: &str = "__LITE_TOPIC";
 pub const FORWARD_QUEUE_ID: &str = "PROPERTY_FORWARD_QUEUE_ID";
 /// Java: `PROPERTY_REDIRECT`.
 pub const REDIRECT: &str = "REDIRECT";
-/// Java: `PROPERTY_INNER_MULTI_DISPATCH`.
+/// The light message queues to which the message is also dispatched. Java: `PROPERTY_INNER_MULTI_DISPATCH`.
 pub const INNER_MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";
-/// Java: `PROPERTY_INNER_MULTI_QUEUE_OFFSET`.
+/// The message's offsets in those light message queues. Java: `PROPERTY_INNER_MULTI_QUEUE_OFFSET`.
 pub const INNER_MULTI_QUEUE_OFFSET: &str = "INNER_MULTI_QUEUE_OFFSET";
 /// Java: `PROPERTY_TRACE_CONTEXT`.
 pub const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
@@ -131,9 +131,9 @@ pub const TIMER_ENQUEUE_MS: &str = "TIMER_ENQUEUE_MS";
 pub const TIMER_DEQUEUE_MS: &str = "TIMER_DEQUEUE_MS";
 /// Java: `PROPERTY_TIMER_ROLL_TIMES`.
 pub const TIMER_ROLL_TIMES: &str = "TIMER_ROLL_TIMES";
-/// Java: `PROPERTY_TIMER_OUT_MS`.
+/// The time slot at which a timer message is delivered. Java: `PROPERTY_TIMER_OUT_MS`.
 pub const TIMER_OUT_MS: &str = "TIMER_OUT_MS";
-/// Java: `PROPERTY_TIMER_DEL_UNIQKEY`.
+/// On a recall record, the key of the timer message to cancel. Java: `PROPERTY_TIMER_DEL_UNIQKEY`.
 pub const TIMER_DEL_UNIQKEY: &str = "TIMER_DEL_UNIQKEY";
 /// Java: `PROPERTY_TIMER_ROLL_LABEL`.
 pub const TIMER_ROLL_LABEL: &str = "TIMER_ROLL_LABEL";

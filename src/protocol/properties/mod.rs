@@ -27,7 +27,7 @@ pub fn pairs(properties: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     pair_ranges(properties).map(|(name, value)| (&properties[name], &properties[value]))
 }
 
-/// The pairs of a header's properties, in order.
+/// Iterates in order over the pairs of properties that are given as text, as in a request header.
 pub fn iter(properties: &str) -> impl Iterator<Item = (&str, &str)> {
     pair_ranges(properties.as_bytes()).map(|(name, value)| (&properties[name], &properties[value]))
 }
@@ -54,7 +54,7 @@ fn pair_ranges(properties: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<u
     })
 }
 
-/// The value of `name` in stored properties; `None` also when it is not UTF-8.
+/// Returns the value of `name` in a record's stored properties, or `None` if it is absent or not UTF-8.
 #[must_use]
 pub fn get_stored<'p>(properties: &'p [u8], name: &str) -> Option<&'p str> {
     // Most requested properties are absent, and a substring search detects that much faster than splitting into pairs.

@@ -1,4 +1,6 @@
-//! Big-endian encoding of Raft messages. The format version is the one in the stream's handshake.
+//! Big-endian encoding of Raft messages. The format version is the one in the stream's handshake. Each line gives a
+//! message, its first byte and its fields. `XAnswer` is the response to `X`, and `TakeOver` starts a leadership
+//! transfer.
 //!
 //! ```text
 //! PreVote 1          term i32 | log | membership
@@ -25,7 +27,7 @@ pub enum MessageError {
     /// The message is truncated.
     #[error("the Raft message is truncated")]
     Short,
-    /// Bytes are left over.
+    /// This many bytes are left over after the message.
     #[error("{0} bytes follow a message")]
     Long(usize),
     /// The first byte is not a known message kind.
@@ -35,7 +37,7 @@ pub enum MessageError {
     /// and learner.
     #[error("invalid member list")]
     Members,
-    /// A boolean is neither 0 nor 1.
+    /// The byte of a boolean (a truth value) is neither 0 nor 1.
     #[error("{0} is neither true nor false")]
     Truth(u8),
     /// A term or a position below zero.

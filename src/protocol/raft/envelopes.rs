@@ -1,5 +1,6 @@
-//! Envelopes, which multiplex the Raft messages of several groups on the single stream between two containers. One
-//! frame holds many envelopes.
+//! Envelopes, which multiplex the Raft messages of several groups on the single stream between two containers. An
+//! envelope is one message with its group, sender and recipient, and one frame holds many envelopes. "Greeting" means
+//! the handshake of the stream.
 
 use std::sync::Arc;
 
@@ -124,7 +125,8 @@ pub fn encode_frame(envelopes: &[Envelope], out: &mut Vec<u8>) -> usize {
     taken
 }
 
-/// `group length u16 | group | from u32 | to u32 | message length u16 | message`.
+/// Appends `group length u16 | group | from u32 | to u32 | message length u16 |
+/// message`. Appends nothing and returns `false` if the group name is invalid.
 fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) -> bool {
     let Envelope { group, from, to, message } = envelope;
     if !put_group(group, out) {

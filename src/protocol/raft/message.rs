@@ -23,11 +23,16 @@ pub enum Message {
     PreVoteAnswer {
         /// The responder's term.
         term: Term,
-        /// The term that the pre-vote was requested for.
+        /// The term that the pre-vote request asked about.
         ///
         /// This field also encodes a conditional grant, which counts only if all voters grant. A member that may have
-        /// lost acknowledged data grants only conditionally. It sets this field to 0 in response to a pre-vote, and to
-        /// [`Message::PreVoteAnswer::term`] in response to a real vote. Older releases ignore such responses.
+        /// lost acknowledged data grants only conditionally. It always sends such a grant as a `PreVoteAnswer`, with
+        /// this field set as follows:
+        ///
+        /// - to 0, if it responds to a pre-vote;
+        /// - to [`Message::PreVoteAnswer::term`], if it responds to a real vote.
+        ///
+        /// Older releases ignore such responses.
         asked: Term,
         /// Whether the responder would grant its vote.
         granted: bool,

@@ -14,7 +14,7 @@ const ROSTER_MARKER: u16 = u16::MAX;
 /// Maximum number of members in a roster.
 pub const ROSTER_MAX: usize = 1_024;
 
-/// The members in one container.
+/// The members in one container: the incarnation of each, by group name and member id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster(pub BTreeMap<(Arc<str>, MemberId), Incarnation>);
 
@@ -29,7 +29,7 @@ pub use self::Incarnation as Life;
 /// A frame that follows the handshake on a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// A batch of Raft messages. An empty batch is a keepalive.
+    /// A batch of envelopes (the "letters"), each with one Raft message. An empty batch is a keepalive.
     Letters(Vec<Envelope>),
     /// The members that the sending container hosts now.
     Roster(Roster),

@@ -134,8 +134,8 @@ impl RecordHeader {
     }
 }
 
-/// A lightly parsed record: just enough to check that its parts add up to its size, so that a reader can skip it
-/// safely.
+/// A record that is parsed only far enough to check that its parts add up to its size, so that a reader can skip it
+/// safely. It is unrelated to a remoting frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFrame<'a> {
     /// As in [`RecordView`].
@@ -149,8 +149,8 @@ pub struct RecordFrame<'a> {
 }
 
 impl<'a> RecordFrame<'a> {
-    /// Returns the positions of the topic length and properties length fields, or nothing if the preceding lengths
-    /// point outside `record`.
+    /// Returns the byte positions of the topic length and properties length fields, or an empty list if the preceding
+    /// lengths point outside `record`.
     #[must_use]
     pub fn lengths_at(record: &[u8]) -> Vec<usize> {
         let i32_at = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
@@ -168,6 +168,9 @@ impl<'a> RecordFrame<'a> {
     }
 
     /// Parses `record`, or returns `None` unless it is exactly one well-formed record.
+    ///
+    /// With IPv4 hosts, the body starts 3 bytes before the end of the smallest record, because the topic length (1
+    /// byte) and the properties length (2 bytes) follow it. Each IPv6 host adds 12 bytes.
     #[must_use]
     pub fn parse(record: &'a [u8]) -> Option<RecordFrame<'a>> {
         let i32_at = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
@@ -175,7 +178,7 @@ impl<'a> RecordFrame<'a> {
         let sys_flag = i32_at(SYS_FLAG_AT)?;
         let ipv6_hosts = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
         let body_at = RECORD_SIZE_MIN - 3 + 12 * ipv6_hosts;
-        // Clients reject a port above 65535.
+        // Clients reject a port above 65535, so the upper two bytes of both four-byte ports must be zero.
         let store_time_at = store_timestamp_at(record);
         let has_valid_ports = record.get(store_time_at - 4..store_time_at - 2)? == [0; 2]
             && record.get(body_at - 20..body_at - 18)? == [0; 2];

@@ -77,7 +77,8 @@ const OPERATORS: [(&str, Token<'_>); 11] = [
 pub(super) struct Lexer<'t> {
     text: &'t str,
     position: usize,
-    /// The position of the last line break, or 0. A `--` after it does not start a comment.
+    /// The position of the last line break, or 0. As in Java, a `--` comment must end with a line break, so a `--`
+    /// after this position does not start one.
     last_line_break: usize,
 }
 
@@ -141,8 +142,9 @@ impl<'t> Lexer<'t> {
     }
 }
 
-/// Lexes the longest string literal at the start of `rest`. If the literal is otherwise unterminated, the first quote
-/// of its last doubled quote closes it.
+/// Lexes the longest string literal at the start of `rest`, and returns it with its length. Two quotes in a row
+/// normally stand for one quote. But if no closing quote follows, the literal ends at the first quote of the last such
+/// pair, as in Java.
 fn text(rest: &str) -> Option<(Token<'_>, usize)> {
     let (mut end, mut from) = (None, 1);
     while let Some(quote) = rest[from..].find('\'') {

@@ -75,7 +75,8 @@ impl<'t> Parser<'t> {
         if self.nesting > NESTING_MAX { Err(self.error("more than 100 levels")) } else { Ok(()) }
     }
 
-    /// Counts chained operators as nesting, because in `a = b = c` each one has the previous one as its operand.
+    /// Counts chained operators as nesting, because in `a = b = c` each one has the previous one as its operand. The
+    /// first two operators of a chain are free.
     fn count_chained_operator(&mut self, number: usize) -> Result<(), SyntaxError> {
         if number < 2 { Ok(()) } else { self.enter_nesting() }
     }

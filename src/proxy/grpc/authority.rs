@@ -14,8 +14,8 @@ const CONTINUATION: u8 = 9;
 
 const AUTHORITY_NAME: &[u8] = b":authority";
 
-/// An incremental parser of a client's HTTP/2 frames that overwrites the `:authority` value. The input may be split at
-/// any byte. It does no I/O, and leaves malformed input for `h2` to reject.
+/// An incremental parser of a client's HTTP/2 frames that overwrites the `:authority` value with `x` characters. The
+/// input may be split at any byte. It does no I/O, and leaves malformed input for `h2` to reject.
 pub struct AuthorityMask {
     frame_header: [u8; FRAME_HEADER_BYTES],
     header_filled: usize,
@@ -28,6 +28,9 @@ pub struct AuthorityMask {
 }
 
 /// The meaning of the next byte in an HPACK header block (RFC 7541, sections 5 and 6).
+///
+/// `RestOfIndex` and `RestOfLength` are the continuation bytes of an integer. `Ignored` skips the rest of the frame.
+/// The pad length and priority fields before a header block are skipped as if they were another header's value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HpackState {
     FieldStart,

@@ -41,7 +41,7 @@ struct SocketState {
     /// Received bytes that did not fit into the read buffer of `h2`.
     unread: Bytes,
     unwritten: BytesMut,
-    /// Whether flushes are deferred until the task's current poll ends.
+    /// Whether flushes are deferred until the task's current poll ends, in the manner of `TCP_CORK`.
     is_corked: bool,
     /// Whether a write is incomplete: the socket has not accepted all output, or the TLS layer still buffers some.
     is_stalled: bool,

@@ -44,7 +44,8 @@ pub(in crate::proxy) struct Call {
     pub responses: Responses,
 }
 
-/// The calling client's connection, and the information in the call's headers.
+/// The calling client's connection (`peer`), and the information in the call's headers: its timeout, the client id and
+/// the client's language.
 pub(in crate::proxy) struct Caller {
     pub peer: Arc<Peer>,
     pub(super) started_at: Duration,
@@ -284,7 +285,7 @@ impl GrpcFailure {
         GrpcFailure::Unavailable("the Proxy is shutting down".to_owned())
     }
 
-    /// Returns the gRPC status code, its name and the status message.
+    /// Returns the gRPC status code as decimal text, the code's name and the status message.
     pub(super) fn status(&self) -> (&'static str, &'static str, &str) {
         match self {
             GrpcFailure::Cancelled => ("1", "CANCELLED", ""),

@@ -36,7 +36,8 @@ const WINDOW_BYTES: u32 = 1 << 20;
 /// The maximum size of a call's headers in bytes.
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
 
-/// The state shared by all calls of one connection.
+/// One client connection: the state that all of its calls share. The two accounts track the connection's part of the
+/// Proxy's memory budgets for requests and responses (`budget.rs`).
 pub(in crate::proxy) struct Peer {
     pub shared: Arc<Shared>,
     pub remote: SocketAddr,

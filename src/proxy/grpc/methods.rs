@@ -1,4 +1,4 @@
-//! Dispatch of gRPC calls to their handlers by request path.
+//! Dispatch of gRPC calls to their handlers by request path. A `Peer` is the client connection that carries a call.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;

@@ -30,15 +30,15 @@ pub(super) struct BrokerEntry {
 }
 
 impl QueueLayout {
-    /// Returns whether the layout's present brokers are exactly those in `writable`, which yields broker names in
-    /// sorted order with their numbers of writable queues.
+    /// Returns whether the layout's present brokers are exactly those in `writable`. That iterator yields each broker's
+    /// name and number of writable queues, sorted by name.
     pub fn matches<'a>(&'a self, writable: impl Iterator<Item = (&'a str, u16)>) -> bool {
         let present = self.brokers.iter().filter(|(_, entry)| entry.away_since.is_none());
         present.map(|(name, entry)| (name.as_str(), entry.queues)).eq(writable)
     }
 
     /// Returns the new layout, given that only the brokers in `writable` accept writes. Any other broker keeps its
-    /// queues until it has been absent for `timeout` milliseconds.
+    /// queues until it has been absent for `timeout_millis`.
     pub fn updated<'a>(
         &self,
         writable: impl Iterator<Item = (&'a str, u16)>,

@@ -37,15 +37,16 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 /// [`REFRESH_TIMEOUT`], this stays below the cache's one-second refresh timeout.
 const DELETION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A send that is rejected because its broker is absent refreshes the route if it is this old, so that sends resume
-/// soon after the broker returns.
+/// When a send is rejected because its broker is absent, a route of at least this age is refreshed, so that sends
+/// resume soon after the broker returns.
 const ROUTE_MAX_AGE_WHILE_ABSENT: Duration = Duration::from_millis(200);
 
 /// The maximum number of topics that are updated in the background while one of their brokers is absent. Further topics
 /// are updated only by sends.
 const WATCHED_TOPICS_MAX: usize = 20_000;
 
-/// The queue layouts of the topics to which this Proxy has sent messages with an ordering key.
+/// The queue layouts of the topics to which this Proxy has sent messages with an ordering key. `watched` lists the
+/// topics that have an absent broker and are updated in the background.
 #[derive(Default)]
 pub(super) struct Placements {
     layouts: Cache<Arc<QueueLayout>>,
@@ -127,8 +128,8 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
 }
 
 /// Returns the brokers that this Proxy is about to mark as absent but that no longer have the topic. This happens when
-/// the stored layout belongs to a deleted topic of the same name. Such brokers must be removed now: if [`watch`]
-/// removed them later, the keys would move and lose their ordering.
+/// the stored layout belongs to a deleted topic of the same name. Such brokers must be removed now: if
+/// [`watch_absent_brokers`] removed them later, the keys would move and lose their ordering.
 async fn newly_deleted(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
     let cached = shared.placements.layouts.peek(topic);
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };

@@ -1,4 +1,8 @@
 //! A link: one remoting client's connection to the master of one broker name. It forwards requests in both directions.
+//!
+//! A `Relay` is the Proxy's state for that client (`relay.rs`). A read permit is the client connection's permission to
+//! fetch messages for one more response. It is granted when the connection has buffer space, and `ReplySlot::suspend`
+//! gives it up while the request waits.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -59,7 +63,7 @@ impl Link {
     pub(super) async fn run(mut self, mut queued_requests: Receiver<Box<ForwardRequest>>) {
         while let Some(forward_request) = queued_requests.recv().await {
             match self.connection().await {
-                // `connection` has just sent this heartbeat, or an identical one was sent a moment ago.
+                // `ensure_connection` has just sent this heartbeat, or an identical one was sent a moment ago.
                 Ok(_) if forward_request.command.code == request::HEART_BEAT => {
                     forward_request.reply.respond(Command::default())
                 }

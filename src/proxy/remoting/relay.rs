@@ -27,7 +27,7 @@ use crate::remoting::{Client, Connection, ReplySlot};
 /// The maximum number of broker names that one client may use at a time.
 const LINKS_MAX: usize = 1024;
 
-/// The maximum number of requests that one client may have queued for one broker.
+/// The maximum number of requests (the jobs of a link) that one client may have queued for one broker.
 const JOBS_MAX: usize = 8192;
 
 /// The maximum number of entries in `State::queries`, which tracks a client's QUERY_MESSAGE requests until each has
@@ -53,7 +53,8 @@ pub(super) struct Heartbeat {
     received_at: Duration,
 }
 
-/// Forwards the requests of one client.
+/// Forwards the requests of one client. `client` is that client's connection, and `outgoing` opens the connections to
+/// brokers.
 pub(super) struct Relay {
     pub(super) shared: Arc<Shared>,
     pub(super) outgoing: Client,
@@ -217,7 +218,8 @@ impl Relay {
         {
             topics = consumer.subscription_data_set.iter().map(|subscription| subscription.topic.clone()).collect();
         }
-        // Sort the retry topic last, because a broker that has only that topic may not know a new member yet.
+        // Descending order puts the retry topic, which starts with `%`, last. A broker that has only that topic may not
+        // know a new member yet.
         topics.sort_by(|one, other| other.cmp(one));
         let mut brokers = Vec::new();
         for topic in topics {
@@ -304,8 +306,8 @@ impl Relay {
         self.broadcast(HashSet::new(), command).await
     }
 
-    /// Sends `command` to `brokers` and to every broker with a link. Failures are ignored: a broker that misses the
-    /// request has lost its connection, and with it the client's registration.
+    /// Sends `command` to `brokers` and to every broker with a link, and returns a SUCCESS response. Failures are
+    /// ignored: a broker that misses the request has lost its connection, and with it the client's registration.
     async fn broadcast(self: &Arc<Self>, mut brokers: HashSet<String>, command: &Command) -> Command {
         brokers.extend(self.state().links.keys().cloned());
         let responses: Vec<_> = brokers.iter().map(|broker| self.request_broker(broker, command.clone())).collect();

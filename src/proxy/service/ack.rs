@@ -1,5 +1,8 @@
 //! The calls with which a consumer reports the outcome of a message: AckMessage, ChangeInvisibleDuration and
 //! ForwardMessageToDeadLetterQueue.
+//!
+//! A `Delivery` is a popped message as identified by its receipt handle. A lease is the Proxy's record of such a
+//! message, whose invisible time the Proxy keeps renewing for a push consumer.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
-//! The calls that manage a client's session: Telemetry, Heartbeat and NotifyClientTermination.
+//! The calls that manage a client's session, the Proxy's state for one gRPC client: Telemetry, Heartbeat and
+//! NotifyClientTermination.
+//!
+//! The outbox queues the commands to send over the telemetry stream. A client's profile is its group and topics. A
+//! stream guard counts a stream as open, and aborting it unregisters the client from its brokers once its last stream
+//! has ended.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,7 +12,7 @@ use crate::proxy::Error;
 use crate::proxy::api::{Code, FilterExpression, FilterType};
 use crate::proxy::error::require;
 
-/// A call yields after it has parsed an expression of more bytes than this.
+/// After a call has parsed an expression longer than this, it yields to other tasks.
 const SHORT_EXPRESSION_BYTES: usize = 1024;
 
 /// Yields to other tasks if [`to_subscription`] had a long expression to parse. One connection may send many such

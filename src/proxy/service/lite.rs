@@ -1,5 +1,7 @@
 //! The SyncLiteSubscription call. Brokers store the subscriptions, and every broker of the parent topic has all of
 //! them.
+//!
+//! A session is the Proxy's state for one gRPC client, and its profile lists the client's group and topics.
 
 use std::sync::Arc;
 

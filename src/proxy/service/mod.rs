@@ -111,8 +111,8 @@ fn invisible_millis(shared: &Shared, requested: Option<api::Duration>, min: Dura
     Ok(requested)
 }
 
-/// Returns the error for a route without a readable or writable master. It also makes routes refresh sooner, because a
-/// newer route may have one.
+/// Returns the error for a route without a readable or writable master. `kind` names the missing access for the
+/// message, for example "readable". It also makes routes refresh sooner, because a newer route may have such a master.
 fn no_queue_error(shared: &Shared, topic: &str, kind: &str) -> Error {
     shared.routes.refresh_sooner();
     Error::Refused(Code::Forbidden, format!("no {kind} queue; no master has one of {topic}"))

@@ -1,4 +1,5 @@
-//! Decoding of a broker's POP response into records and their handles. This module does no I/O.
+//! Decoding of a broker's POP response into records and their handles. A handle identifies one delivery of a message
+//! for a later ack (Java: `extraInfo`). This module does no I/O.
 
 use crate::protocol::command::ExtFields;
 use crate::protocol::headers::lite::PopLiteResponse;

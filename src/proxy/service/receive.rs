@@ -1,8 +1,9 @@
 //! The ReceiveMessage call, which pops messages from one broker. The response stream consists of a status, the messages
 //! and the delivery timestamp.
 //!
-//! A lease is the Proxy's record of a message that a push consumer has not acknowledged yet. The Proxy keeps renewing
-//! the invisible time of such a message (`session/leases.rs`).
+//! A session is the Proxy's state for one gRPC client, and a link is a broker connection dedicated to that client. A
+//! lease is the Proxy's record of a message that a push consumer has not acknowledged yet. The Proxy keeps renewing the
+//! invisible time of such a message (`session/leases.rs`). To release a message is to make it visible again at once.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -253,9 +254,9 @@ impl<'a> ReceivePoll<'a> {
         }
     }
 
-    /// For a push consumer, returns the short invisible time that the Proxy will keep renewing. mqcontainer brokers use
-    /// it instead of `invisible_time`, and Java brokers ignore it. The Proxy learns from the time in the response which
-    /// value the broker used, so 1 ms is added if the two are equal.
+    /// For a push consumer, returns the short invisible time in milliseconds that the Proxy will keep renewing.
+    /// mqcontainer brokers use it instead of `invisible_time`, and Java brokers ignore it. The Proxy learns from the
+    /// time in the response which value the broker used, so 1 ms is added if the two are equal.
     fn lease_time(&self) -> Option<i64> {
         let time = millis(self.caller.shared().options.lease_time);
         self.auto_renew.then_some(time + i64::from(time == self.invisible_time))
@@ -424,7 +425,8 @@ impl<'a> ReceivePoll<'a> {
     }
 }
 
-/// Refuses a push consumer that holds too many messages.
+/// Refuses a push consumer that holds too many messages. Before it does, it drops the leases of messages that were
+/// finished through another Proxy.
 async fn check_leases(caller: &Caller, session: &Arc<Session>, is_lite: bool) -> Result<(), Error> {
     let shared = caller.shared();
     let check = || {

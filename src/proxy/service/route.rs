@@ -90,7 +90,8 @@ fn queue(
 /// that the client was configured with, and the local address of its connection.
 ///
 /// If the access point has several addresses, all are returned. Clients fail over between them immediately, whereas
-/// they fetch a new route only after 30 s, or never.
+/// they fetch a new route only after 30 s, or never. With `repeats_port`, the ports in the client's request are kept.
+/// Otherwise they are replaced with the Proxy's gRPC port.
 fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<Endpoints, Error> {
     let shared = caller.shared();
     if let Some(advertised) = parse_endpoints(&shared.options.advertised) {

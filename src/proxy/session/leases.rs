@@ -117,8 +117,8 @@ impl Leases {
         self.begin_changes(&|lease| lease.is_renewable_at(now, max_age) && lease.expires_at <= now + lease_time / 2)
     }
 
-    /// Marks the leases selected by `is_chosen` as pending and returns them. They are grouped by broker, so that a hung
-    /// broker does not delay the others.
+    /// Marks the leases selected by `is_chosen` as changing and returns copies of them. They are grouped by broker, so
+    /// that a hung broker does not delay the others.
     pub(super) fn begin_changes(&mut self, is_chosen: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
         let mut by_broker: HashMap<&str, Vec<Lease>> = HashMap::new();
         for ((broker, _), lease) in self.0.iter_mut().filter(|(_, lease)| is_chosen(lease)) {

@@ -1,5 +1,9 @@
 //! Links: the broker connections dedicated to one gRPC client. Brokers identify a client by its connection, and use it
 //! for admin queries and transaction check-backs.
+//!
+//! A `Session` is the Proxy's state for that client. It has an outbox while the client has a telemetry stream, and a
+//! liveness check while the client is silent but still holds messages. Setting `next_heartbeat` to zero makes a
+//! heartbeat due at once.
 
 use std::sync::Arc;
 use std::time::Duration;

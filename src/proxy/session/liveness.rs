@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-/// The state of a silent consumer that still holds messages.
+/// The liveness check of a silent consumer that still holds unacknowledged messages. Once the consumer counts as dead,
+/// its messages are released, that is, made visible to other consumers.
 pub(super) struct LivenessCheck {
     /// How long a consumer must make no calls before it counts as gone. The delays of the check are fractions of this
     /// time.

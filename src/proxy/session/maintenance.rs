@@ -1,7 +1,9 @@
 //! Periodic session maintenance: lease renewal, heartbeats to brokers and session expiry.
 //!
 //! A session is the Proxy's state for one gRPC client. A lease is its record of a message that a push consumer has not
-//! acknowledged yet, and renewing the lease extends the message's invisible time at the broker.
+//! acknowledged yet, and renewing the lease extends the message's invisible time at the broker. The lease time is the
+//! invisible time that each renewal sets. A "change" is any change of the invisible time: a renewal, or a release,
+//! which makes the message visible at once.
 
 use std::sync::Arc;
 use std::time::Duration;

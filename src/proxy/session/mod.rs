@@ -4,13 +4,15 @@
 //! client <-- outbox <-- relay <-- transaction check-backs, admin queries <-- links <-- brokers
 //!
 //! links        one connection to each of the client's brokers, for heartbeats and long polls
+//! relay        converts a broker's requests to commands for the client
+//! outbox       queues those commands for the client's telemetry stream
 //! leases       the unacknowledged messages that a push consumer holds
 //! maintenance  renews leases, repeats heartbeats and ends sessions
 //! liveness     checks whether a consumer that is silent here is calling another Proxy
 //! ```
 //!
 //! Invariants:
-//! - No call depends on a session that existed before the call.
+//! - No call requires an existing session: a missing one is created.
 //! - A session that ends releases its leased messages and closes its links.
 //! - A consumer keeps its leases as long as it is in contact with any Proxy.
 

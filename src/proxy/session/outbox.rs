@@ -1,5 +1,8 @@
 //! The queue of outgoing commands for a telemetry stream. It is not a channel because an empty channel takes 1 KiB, and
 //! nearly all of these queues stay empty.
+//!
+//! A `Session` is the Proxy's state for one gRPC client. Queued frames are charged to the connection's `Account`, its
+//! part of the Proxy's memory budget.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,10 @@
 //! Forwarding of broker requests to a gRPC client over its telemetry stream: CHECK_TRANSACTION_STATE (39),
 //! GET_CONSUMER_RUNNING_INFO (307), CONSUME_MESSAGE_DIRECTLY (309) and NOTIFY_UNSUBSCRIBE_LITE (200073).
+//!
+//! A `Session` is the Proxy's state for that client, and its outbox queues the commands for the stream. The Proxy
+//! either responds to the broker itself (`Respond`), sends the client a command that needs no response (`Notify`), or
+//! sends a command and forwards the client's response (`Query`). When a link closes, a heartbeat becomes due at once,
+//! which registers the client again.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! Requests that this side of a connection sends to its peer. A call waits for a response, and a push is one-way. Both
-//! are queued in the outbox, the connection's queue of commands to write.
+//! are queued in the outbox, the connection's queue of commands to write. The opaque is RocketMQ's request id, which
+//! the response repeats.
 
 use std::time::Duration;
 
@@ -100,7 +101,7 @@ impl Connection {
     }
 }
 
-/// Removes the waiter of a call whose future ends or is dropped.
+/// Removes a call from the connection's table of pending calls when the call's future ends or is dropped.
 struct CallGuard<'c> {
     connection: &'c Connection,
     opaque: i32,

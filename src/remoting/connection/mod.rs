@@ -160,7 +160,7 @@ impl Connection {
         self.shared.local
     }
 
-    /// Whether the connection has ended; it may end right after a `false`.
+    /// Returns whether the connection has ended or is closing. It may end right after this method returns `false`.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         let outbox = self.outbox();

@@ -43,7 +43,7 @@ impl Connection {
         OutboundCharge { connection: self.clone(), bytes }
     }
 
-    /// Ends a read. `bytes_read` is the size of its response, if it has one.
+    /// Ends a store read. `bytes_read` is the size of its response, if it has one.
     pub(in crate::remoting) fn end_read(&self, bytes_read: Option<usize>) {
         self.outbox().throttle.end(bytes_read, &self.shared.transport.outbound);
         self.wake_waiting_reads();
@@ -63,8 +63,8 @@ impl ReadPermit {
         self.connection.id()
     }
 
-    /// Whether `outbound_bytes` still has capacity for this read. Many permits are granted at once on a small estimate,
-    /// so the first reads may use up the capacity of all of them.
+    /// Returns whether `Limits::outbound_bytes` still has capacity for this read. Many permits are granted at once on a
+    /// small estimate, so the reads that finish first may use up the capacity that was meant for the others.
     pub(crate) fn is_still_covered(&self) -> bool {
         let transport = &self.connection.shared.transport;
         let reserved = self.connection.outbox().throttle.reserved();

@@ -1,7 +1,12 @@
 //! Replication link to a Java broker in Controller mode (AutoSwitchHA).
 //!
-//! Like the native protocol, AutoSwitchHA carries broker ids, epochs and the confirm offset, so only the frames need
-//! translating. It carries no terms: a link belongs to the term in which this side opened it.
+//! Like mqcontainer's native protocol, AutoSwitchHA carries broker ids, epochs and the confirm offset, so only the
+//! frames need translating. It carries no terms (master epochs): a link belongs to the term in which this side opened
+//! it.
+//!
+//! The hello is the slave's handshake, and the welcome is the master's response, whose field `reign` holds the master's
+//! term and address. `GREETING` is the magic number that starts a native handshake, and `FrameError::Greeting` means a
+//! frame of an unexpected kind. `confirms()` returns the confirm offset of a frame that carries nothing else.
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

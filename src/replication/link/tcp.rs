@@ -1,5 +1,8 @@
-//! Replication link over a TCP connection to or from an HA port. The hello is the handshake of the follower (slave),
-//! and the welcome is the response of the leader (master).
+//! Replication link over a TCP connection to or from an HA port.
+//!
+//! The hello is the handshake of the follower (slave), and the welcome is the response of the leader (master). In
+//! mqcontainer's native protocol both start with the magic number `GREETING`. `Dialect` selects the native or the Java
+//! wire format.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;

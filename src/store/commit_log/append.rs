@@ -35,7 +35,8 @@ use crate::store::shared::Shared;
 /// `MessageExtEncoder`).
 const RECORD_OVERHEAD_MAX: usize = 64 * 1024;
 
-/// A range of commit log bytes, held in memory until it is dispatched.
+/// A range of commit log bytes, held in memory until it is dispatched, that is, until its records have been added to
+/// the consume queues and the index.
 pub(crate) struct Chunk {
     pub(crate) start: PhysicalOffset,
     pub(crate) bytes: Bytes,
@@ -62,7 +63,8 @@ pub(crate) struct QueueAssignment {
     pub(crate) offset: QueueOffset,
 }
 
-/// Everything that dispatch needs from a record, apart from its `QueueAssignment`.
+/// The values that dispatch needs from a record, apart from its `QueueAssignment`. They are computed at append time
+/// ("digested"), so that dispatch need not parse the record.
 pub(crate) struct DigestedRecord {
     pub(crate) position: PhysicalOffset,
     pub(crate) size: i32,
@@ -78,7 +80,8 @@ pub(crate) struct AppendOutcome {
     /// The I/O error that kept part of the batch from being written.
     pub(crate) failure: Option<Error>,
     /// End of the last record whose topic or properties are all zeros within a disk sector. Recovery could mistake such
-    /// a record for a torn write.
+    /// a record for a torn (incomplete) write, so the fsync that covers it also saves the flushed offset in the
+    /// `durable` file.
     pub(crate) zero_sector_end: Option<PhysicalOffset>,
 }
 
@@ -102,7 +105,7 @@ struct PendingWrite {
     /// The assigned queue offsets, which are released if the write fails.
     assignments: Vec<QueueAssignment>,
     digested: Vec<DigestedRecord>,
-    /// Whether a record of the latest entry has topic or properties that are all zeros within a disk sector (see
+    /// Whether a record of the latest entry has a topic or properties that are all zeros within a disk sector (see
     /// `AppendOutcome::zero_sector_end`).
     has_zero_sector: bool,
 }
@@ -161,7 +164,8 @@ impl Writer {
     }
 
     /// Appends `count` entries, rejecting those that are invalid or for which the disk has no space. An entry is one
-    /// message or one batch; `entry` and `priority` look it up by its index.
+    /// message or one batch; `entry` and `priority` look it up by its index. `admission` holds the disk space limits,
+    /// and an entry's priority decides which limit applies to it.
     pub(crate) fn append<'a>(
         &mut self,
         count: usize,

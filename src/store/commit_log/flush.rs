@@ -10,7 +10,8 @@
 //! ```
 //!
 //! One fsync runs at a time. Appends made in the meantime wait for the next one, so the batch grows with the load and
-//! with the device's latency (group commit).
+//! with the device's latency (group commit). Some fsyncs also save the flushed offset in the file `durable`, which
+//! tells recovery how much of the log is certainly on disk.
 
 use super::durable_offset::SAVE_INTERVAL_BYTES;
 use crate::config::{Flush as Policy, FlushDiskType};
@@ -168,7 +169,8 @@ impl FlushState {
         (now >= at).then_some((self.flushed, self.written))
     }
 
-    /// Returns when the next fsync is due, or `None` if one is running or nothing is dirty.
+    /// Returns when the next fsync is due, or `None` if one is running or nothing is dirty. `Moment(0)` means at once.
+    /// With fewer dirty pages than `flushCommitLogLeastPages`, the fsync waits for `flushCommitLogThoroughInterval`.
     pub(crate) fn deadline(&self) -> Option<Moment> {
         let dirty = self.written - self.flushed;
         if self.running.is_some() || dirty == 0 {

@@ -45,8 +45,8 @@ impl View {
 }
 
 /// Calls `visit` for each record that lies entirely between `from` and `to`, skipping corrupt ones. `from` must be the
-/// start of a record or of a file. Returns the end of the last visited record, or the end of the file if a blank marker
-/// follows it.
+/// start of a record or of a file. Returns the end of the last visited record, or the end of the file if the
+/// end-of-file marker (`Blank`) follows that record.
 pub(crate) fn walk(
     shared: &Shared,
     from: PhysicalOffset,

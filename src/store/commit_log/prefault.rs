@@ -26,7 +26,8 @@ pub(crate) struct Prefault {
 }
 
 impl Prefault {
-    /// Returns the range of the current file that a job should prefault now, if any.
+    /// Returns the range of the current file that a job should prefault now, if any, and marks that job as running.
+    /// `end` is the end of the log.
     pub(crate) fn next_range(
         &mut self,
         now: Moment,

@@ -22,7 +22,8 @@ const MESSAGES_MAX: usize = 4096;
 /// Inline capacity for the properties that standard clients and the broker add to every message.
 const USUAL_PROPERTIES_BYTES: usize = 256;
 
-/// One message or a client's batch, without the record fields that all its messages share.
+/// One message or a client's batch, without the record fields that all its messages share, such as the topic, the queue
+/// and the hosts.
 #[derive(Debug)]
 pub struct PreparedMessages {
     /// The body of the request.
@@ -42,7 +43,8 @@ pub(crate) struct PreparedMessage {
 }
 
 impl PreparedMessages {
-    /// Prepares one message. Returns `None` if dispatch must parse it, as for lite topics and some system topics.
+    /// Prepares one message. Returns `None` if dispatch (the building of consume queue entries and index keys) must
+    /// parse the record anyway, as for lite topics and some system topics.
     #[must_use]
     pub fn single(topic: &str, flag: i32, properties: &[u8], body: Bytes) -> Option<PreparedMessages> {
         let digest = DispatchDigest::new(topic, properties)?;

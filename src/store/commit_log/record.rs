@@ -5,8 +5,9 @@
 //! client, so their content never makes a record invalid. That includes Java's CRC property (`enabledAppendPropCRC`):
 //! clients resend the properties they have received, and Java does not check it either.
 //!
-//! No CRC covers topic and properties, so a power loss can leave the body intact while they are missing. Only recovery
-//! knows whether power may have been lost. [`has_zero_sector`] identifies the records that could be affected.
+//! No CRC covers topic and properties, so a power loss can leave the body intact while the disk sector that holds them
+//! is still all zeros. [`has_zero_sector`] identifies the records that could be affected. That check is left to
+//! recovery, which alone knows whether power may have been lost.
 
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};

@@ -42,7 +42,7 @@ pub(crate) struct CommitLog {
     segment_bytes: i64,
     /// Start of the oldest file.
     start: AtomicI64,
-    /// End of what has been written.
+    /// End of the log: the offset after the last written byte, whether or not it is fsynced.
     written: AtomicI64,
     /// Number of truncations so far.
     truncations: AtomicU64,

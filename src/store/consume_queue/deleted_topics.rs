@@ -55,7 +55,7 @@ impl DeletedTopics {
         Ok(DeletedTopics { path, state, write_lock: Mutex::default() })
     }
 
-    /// Records the deletion of a topic, which covers its messages before `end`.
+    /// Records the deletion of a topic, which covers its messages before `end` that were stored no later than `time`.
     pub(crate) fn add(&self, topic: &str, end: PhysicalOffset, time: Millis) {
         let mut state = self.lock();
         state.topics.insert(topic.to_owned(), DeletionPoint { end, time });

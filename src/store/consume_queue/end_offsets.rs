@@ -1,11 +1,11 @@
 //! The file `<storePathRootDir>/queueEnds`, which holds the max offsets ("ends") of queues that cannot be derived from
-//! the commit log. They are reported by another broker or observed locally.
+//! the commit log. There are two kinds:
 //!
-//! A replica whose log does not start at 0 never sees the expired messages of an idle queue. If it later gave that
-//! queue's next message offset 0, a consumer group at offset 40 would miss it. The replica therefore fetches the max
-//! offsets and saves them before it writes the first byte of its log. Similarly, once all messages of a queue have
-//! expired locally, only the queue's files hold its max offset. Operators delete those files to force a rebuild, so the
-//! offset is saved here too.
+//! - Reported ends. A replica whose log does not start at 0 never sees the expired messages of an idle queue. If it
+//!   later gave that queue's next message offset 0, a consumer group at offset 40 would miss it. The replica therefore
+//!   fetches the max offsets from another broker and saves them before it writes the first byte of its log.
+//! - Expired ends. Once all messages of a queue have expired locally, only the queue's files hold its max offset.
+//!   Operators delete those files to force a rebuild, so the offset is saved here too.
 //!
 //! Each line is `end queue topic`. Local data takes precedence: a message contains its own queue offset, and queue
 //! files determine the max offset. A reported end therefore applies only once this store is the leader (master) and
@@ -67,9 +67,9 @@ impl QueueEndsFile {
         }
     }
 
-    /// Saves the ends found by `check_expired`, using the space of the `reserve` file if the disk is full. A failure is
-    /// only logged: the queue files still hold the ends, deleting files to free a full disk must go on, and every disk
-    /// usage check retries.
+    /// Saves the ends found by `mark_expired_for_save`. If the disk is full, it uses the space of the `reserve` file, a
+    /// placeholder that holds back disk space. A failure is only logged: the queue files still hold the ends, deleting
+    /// files to free a full disk must go on, and every disk usage check retries.
     pub(crate) fn save_expired(&self, disk: &dyn Disk, queues: &QueueTable, reserve: Option<&Path>) {
         let mut has_unsaved = self.has_unsaved_expired.lock().unwrap_or_else(PoisonError::into_inner);
         if !*has_unsaved {
@@ -190,7 +190,7 @@ impl Store {
         self.reported_ends_position
     }
 
-    /// Returns the job that saves the reported ends, if a save is pending.
+    /// Takes the pending save of the reported ends, if there is one, and returns it as work for a job.
     pub(in crate::store) fn save_ends_work(&mut self) -> Option<Work> {
         self.maintenance.ends_to_save.take().map(|position| Work::SaveQueueEnds { position })
     }

@@ -23,7 +23,7 @@ pub const LITE_QUEUE: QueueId = QueueId(0);
 
 /// Hard limit on the number of lite topics, regardless of the properties that clients send.
 const TOPICS_MAX: usize = 2_000_000;
-/// Queue offsets of this value or more indicate corruption, and could not be stored in a queue file.
+/// A queue offset of this value or more indicates corruption. It is too large for a queue file.
 const QUEUE_OFFSET_MAX: i64 = 1 << 48;
 
 /// Returns the lite queue named in the properties, if it belongs to `topic`.
@@ -41,8 +41,9 @@ fn queue_and_offset<'p>(topic: &str, properties: &'p [u8]) -> Option<(&'p str, Q
     (0..QUEUE_OFFSET_MAX).contains(&offset).then_some((queue, QueueOffset(offset)))
 }
 
-/// Returns a copy of `append` with the lite queue offsets that its messages get if it is written next, or `None` if it
-/// has no lite message.
+/// Returns a copy of `append` in which each lite message has a property with its offset in the lite queue, or `None` if
+/// there is no lite message. The offsets are not reserved, so `append` must be the next thing written. A message that
+/// would exceed the limit on lite topics gets no offset.
 pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<Append> {
     append.messages.iter().find_map(|message| queue_name(&message.topic, &message.properties))?;
     let (mut updated, mut assigned_counts) = (append.clone(), BTreeMap::<&str, i64>::new());
@@ -61,7 +62,7 @@ pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<App
     Some(updated)
 }
 
-/// Returns the lite queue of a message that has been through [`with_queue_offsets`].
+/// Returns the lite queue of a message that has been through [`with_queue_offsets`], creating the queue if needed.
 pub(crate) fn queue_for(shared: &Shared, message: &NewMessage) -> Option<Arc<Queue>> {
     queue_and_offset(&message.topic, &message.properties).map(|(name, _)| queue(shared, name))
 }

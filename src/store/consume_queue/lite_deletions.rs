@@ -62,8 +62,9 @@ impl fmt::Display for LiteDeletion<'_> {
     }
 }
 
-/// Removes the queues that a record deletes. Returns the name of each removed queue and the number of entries that it
-/// held in memory. The caller must schedule the deletion of their files.
+/// Removes the queues that a record deletes. `offset_source` says which broker assigned the record's offsets. Returns
+/// the name of each removed queue and the number of entries that it held in memory. The caller must schedule the
+/// deletion of their files.
 pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL || record.queue_id != LITE_DELETIONS || corruption::is_lost(record) {
         return Vec::new();

@@ -1,5 +1,6 @@
-//! Determines each queue's next offset when a follower becomes leader. The queues cover the dispatched records, and the
-//! rest of the log is scanned.
+//! Determines each queue's next offset when a follower (slave) becomes leader (master). Records that are already
+//! dispatched have consume queue entries, so the queues' max offsets account for them. The rest of the commit log is
+//! scanned.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
@@ -35,8 +36,9 @@ impl NextOffsets {
         NextOffsets { end, queues: Vec::new(), metadata_changes: Vec::new() }
     }
 
-    /// Sets the offset from which each queue assigns. Dispatch continued up to `dispatched` during the scan, and may
-    /// have removed queues.
+    /// Sets the next offset that each queue assigns. Dispatch continued up to `dispatched` during the scan and may have
+    /// removed queues. If a removed queue still has undispatched records, the offset goes to the new queue that
+    /// replaces it.
     pub(crate) fn apply(&self, shared: &Shared, dispatched: PhysicalOffset) {
         shared.queues.all().iter().for_each(|queue| queue.assign_from_end());
         for (queue, next, last) in &self.queues {
@@ -49,8 +51,8 @@ impl NextOffsets {
     }
 }
 
-/// Scans the records from `from`, the first undispatched one, to `to`. Skips records of `deleted` topics that precede
-/// the topic's deletion.
+/// Scans the records from `from`, the first undispatched one, to `to`. `deleted` maps each deleted topic to the log's
+/// end at its deletion. Earlier records of that topic are skipped.
 pub(crate) fn scan_next_offsets(
     shared: &Shared,
     from: PhysicalOffset,

@@ -259,8 +259,8 @@ impl Queue {
         QueueOffset(self.lock().next_offset)
     }
 
-    /// Returns the next offset to assign if offsets may already have been assigned to messages that follow the record
-    /// being dispatched. `offset_source` is that record's.
+    /// Returns the next offset to assign, but only if this store may already have assigned offsets to messages that
+    /// follow the record being dispatched. `offset_source` says who assigned the offset of that record.
     pub(super) fn next_offset_if_ahead(&self, offset_source: OffsetSource) -> Option<QueueOffset> {
         let state = self.lock();
         let is_ahead = match offset_source {
@@ -305,8 +305,8 @@ impl Queue {
             }
             // Keep `next_offset`: it may be based on a queue restart that is not dispatched yet.
             OffsetSource::Inherited if state.has_counted_offsets => {}
-            // An inherited record deleted the topic, so this store assigns no offset in it until the last inherited
-            // record is dispatched.
+            // The queue is new because a former master's record deleted the topic. This store assigns no offset in it
+            // until all of that master's records are dispatched, so `next_offset` follows the max offset.
             OffsetSource::Inherited => state.next_offset = state.max(),
         }
         let tail_growth = state.tail.len().cast_signed() - before.cast_signed();
@@ -368,8 +368,8 @@ impl Queue {
         if state.has_no_data() { state.max().max(state.reported_end) } else { state.max() }
     }
 
-    /// Returns the number of messages that the queue has ever held, including expired ones. This is its max offset, or
-    /// 0 if the queue has no local data.
+    /// Returns the max offset, which is the number of messages that the queue has ever held, including expired ones.
+    /// Returns 0 if the queue has no local data.
     pub(crate) fn message_count(&self) -> i64 {
         let state = self.lock();
         if state.has_no_data() { 0 } else { state.max() }
@@ -389,7 +389,7 @@ impl Queue {
         self.lock().truncations
     }
 
-    /// Returns whether the file that starts at queue offset `unit` holds entries of this queue.
+    /// Returns whether the file that starts at queue offset `file_start` holds entries of this queue.
     pub(crate) fn uses_file(&self, file_start: i64) -> bool {
         let state = self.lock();
         state.first_file.is_some_and(|first| first <= file_start) && file_start < state.file_end

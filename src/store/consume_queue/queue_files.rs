@@ -1,4 +1,7 @@
 //! Loading of consume queue files at startup, and removal of stale entries from them.
+//!
+//! A unit (`Unit`) is one 20-byte consume queue entry. A file is identified by the queue offset of its first entry
+//! (`file_start`).
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
@@ -12,7 +15,8 @@ use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::FileId;
 
-/// Like `partition_point`, but uses exponential search because the result is likely to be near `low`.
+/// Returns the first value in `low..high` for which `before` is false, like the binary search `partition_point`. Uses
+/// exponential search because the result is likely to be near `low`.
 fn partition_point_near<E>(mut low: i64, high: i64, mut before: impl FnMut(i64) -> Result<bool, E>) -> Result<i64, E> {
     let mut step = 1;
     while low < high {
@@ -49,7 +53,7 @@ impl UnitPageReader<'_> {
         Ok(usize::try_from(at - self.first_unit).map_or(Unit::BLANK, |index| self.units[index]))
     }
 
-    /// Reads the page that contains queue offset `at`.
+    /// Reads the page that contains `queue_offset`.
     fn read(&mut self, at: i64) -> Result<(), Error> {
         let file = self.queues.file_start(at);
         let unit_in_file = (at - file) / PAGE_UNITS * PAGE_UNITS;
@@ -105,7 +109,9 @@ impl QueueTable {
         for entry in disk.list(&dir).map_err(Error::io("list", &dir))?.iter().filter(|entry| entry.is_dir) {
             let Ok(id) = entry.name.parse() else { continue };
             let serial = self.next_serial.fetch_add(1, Ordering::Relaxed);
-            // An empty placeholder queue lets loading use the same file helpers as normal reads.
+            // An empty placeholder queue lets loading use the same file helpers as normal reads. Besides the bounds,
+            // `find_bounds` returns whether the files hold stale entries after the queue's end, which `trim` must
+            // erase.
             let placeholder = Queue::new(Arc::clone(&name), QueueId(id), serial);
             let (found, is_shortened) = self.find_bounds(disk, &placeholder, recovery_start, log_start)?;
             let queue = Arc::new(Queue::loaded(Arc::clone(&name), QueueId(id), serial, found));
@@ -158,7 +164,8 @@ impl QueueTable {
         files[gap.map_or(0, |gap| gap + 1)]
     }
 
-    /// Returns the first queue offset of each of the queue's files, in order.
+    /// Returns the first queue offset of each of the queue's files, in order. Deletes incomplete files first, and fails
+    /// if a file does not have the configured size.
     fn list_files(&self, disk: &dyn Disk, queue: &Queue) -> Result<Vec<i64>, Error> {
         let mut files: Vec<i64> = Vec::new();
         for (bytes, entry) in self.list_entries(disk, queue)? {
@@ -212,7 +219,8 @@ impl QueueTable {
         if removed { disk.sync_dir(&dir).map_err(Error::io("sync", &dir)) } else { Ok(()) }
     }
 
-    /// Returns whether entry number `at` of the file that starts at queue offset `file` has any non-zero byte.
+    /// Returns whether entry `index_in_file` of the file that starts at queue offset `file_start` has any non-zero
+    /// byte.
     fn has_data_at(&self, queue: &Queue, file: i64, at: i64) -> Result<bool, Error> {
         match self.read_file(queue, file, at, 1, ReadMode::Blocking) {
             Ok(units) => Ok(units.first().is_some_and(|unit| unit.to_bytes() != [0; UNIT_BYTES])),

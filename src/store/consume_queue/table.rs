@@ -1,7 +1,9 @@
 //! All consume queues of a store and their files: `consumequeue/TOPIC/QUEUE/00000000000000000000`.
 //!
 //! A unit is one 20-byte queue entry. A queue's tail is its newest entries, which are in memory and not yet in a file.
-//! A file is identified by the queue offset of its first entry.
+//! A file is identified by the queue offset of its first entry (`file_start`). A queue's serial is a number that is
+//! unique within the store, so a recreated queue gets a new one. The write lists `dirty` and `long` hold the queues
+//! whose tails must be written.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -282,7 +284,8 @@ impl QueueTable {
         self.removals.load(Ordering::Relaxed)
     }
 
-    /// Returns the sum of `Queue::message_count` over all queues.
+    /// Returns the sum of `Queue::local_max_offset` over all queues, which is the number of messages that they have
+    /// ever held.
     pub(crate) fn message_count(&self) -> i64 {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         table.values().flat_map(TopicQueues::iter).map(|queue| queue.message_count()).sum()
@@ -316,7 +319,7 @@ impl QueueTable {
         layout::queue_dir(&self.dir, &queue.topic, queue.id.0)
     }
 
-    /// Returns the first queue offset of the file that contains queue offset `unit`.
+    /// Returns the first queue offset of the file that contains `queue_offset`.
     pub(super) fn file_start(&self, unit: i64) -> i64 {
         unit - unit.rem_euclid(self.file_units)
     }

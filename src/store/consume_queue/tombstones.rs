@@ -2,8 +2,9 @@
 //!
 //! Timers, delayed messages and half messages wait in system topics, so they survive the deletion of their topic's
 //! queues. The deletion therefore appends a tombstone: a message of [`TOPIC_TOMBSTONES`] whose body is the topic's
-//! name. A waiting message that precedes a tombstone of its topic is dropped instead of being delivered or copied
-//! forward. Tombstones are replicated with the log, and retention deletes a tombstone only after all records before it.
+//! name. A waiting message that precedes a tombstone of its topic is dropped: it is neither delivered nor appended
+//! again to outlive retention. Tombstones are replicated with the log, and retention deletes a tombstone only after all
+//! records before it.
 //!
 //! A replica also deletes the topic's queues when it dispatches the tombstone. It cannot rely on its copy of the topic
 //! table, because the topic may have been recreated before the next metadata sync.

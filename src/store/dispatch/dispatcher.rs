@@ -60,8 +60,8 @@ pub(crate) struct QueueGap {
 pub(crate) enum Dispatched {
     /// The record was added to its queue.
     Readable(Enqueued),
-    /// The record gets no queue entry: it is a half or rolled back message, or its topic is deleted or not a valid
-    /// directory name.
+    /// The record gets no queue entry: it is a half or rolled back message, its topic is deleted, or its topic is not a
+    /// valid directory name.
     Hidden,
 }
 
@@ -76,8 +76,9 @@ pub(crate) struct Enqueued {
     pub(crate) lite: Option<Box<Enqueued>>,
 }
 
-/// Returns whether a record has a queue offset. Half and rolled back messages have none. A corrupt record that repair
-/// marked as lost is flagged as rolled back too, but keeps its offset.
+/// Returns whether a record has a queue offset. Half and rolled back messages have none. Repair replaces a corrupt
+/// record with a placeholder that is marked as lost. That placeholder is flagged as rolled back too, but keeps its
+/// offset.
 pub(crate) fn has_queue_offset(record: &RecordView<'_>) -> bool {
     let transaction = sys_flag::transaction(record.sys_flag);
     let hidden = transaction == sys_flag::TRANSACTION_ROLLBACK || transaction == sys_flag::TRANSACTION_PREPARED;
@@ -114,7 +115,8 @@ pub(crate) fn remove_deleted_queues(
     topic.map(remove_queues).into_iter().collect()
 }
 
-/// Adds a record to its queue and to the index. `known_queue` saves the lookup if the queue was noted at append time.
+/// Adds a record to its queue and to the index. `offset_source` says who assigned the record's queue offset.
+/// `known_queue` saves the lookup if the queue was noted at append time.
 pub(crate) fn dispatch(
     shared: &Shared,
     record: &RecordView<'_>,
@@ -293,7 +295,8 @@ impl<'r> DispatchProperties<'r> {
     }
 }
 
-/// The hash of the tags; for a delayed message the time when it is due.
+/// Returns the tags code for a record's queue entry: the hash of its tags or, for a delayed message, the time when it
+/// is due.
 fn tags_code(record: &RecordView<'_>, props: &DispatchProperties<'_>, levels: &DelayLevels) -> i64 {
     if record.topic == SCHEDULE_TOPIC
         && let Some(level) = props.delay_level.and_then(|level| level.parse().ok())

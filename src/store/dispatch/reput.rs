@@ -105,7 +105,8 @@ impl ReputOutput<'_> {
         }
     }
 
-    /// Collects the metadata change in a dispatched record, if any, and removes the queues that the record deletes.
+    /// Handles a dispatched record that changes metadata: collects it if it is a DLedger metadata change, and removes
+    /// the queues that it deletes.
     fn collect_metadata_changes(
         &mut self,
         shared: &Shared,
@@ -267,7 +268,8 @@ impl Reput {
         }
     }
 
-    /// Takes the assignment and digest of the next record, if it is confirmed and its queue has not been deleted since
+    /// Takes the queue assignment and the digest (the precomputed tags code and key hashes) of the next record, so that
+    /// it need not be parsed. Returns `None` unless the record is confirmed and its queue has not been deleted since
     /// the append.
     fn take_digested(&mut self, confirmed: PhysicalOffset) -> Option<(QueueAssignment, DigestedRecord)> {
         let (at, Chunk { assignments, digested, .. }) = (self.dispatched, self.chunks.front_mut()?);

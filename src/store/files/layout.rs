@@ -34,7 +34,8 @@ pub(crate) fn check_topic(topic: &str) -> Result<(), TopicError> {
     if topic.len() > TOPIC_BYTES_MAX {
         return Err(TopicError::TooLong { size: topic.len(), max: TOPIC_BYTES_MAX });
     }
-    // Fast path without a branch per byte, which nearly all names pass.
+    // Fast path for nearly all names: they consist only of characters that are certainly safe. `fold` with `&` avoids a
+    // branch per byte.
     if topic.bytes().fold(true, |all, byte| all & matches!(byte, b'%' | b'-' | b'0'..=b'Z' | b'_'..=b'|')) {
         return Ok(());
     }

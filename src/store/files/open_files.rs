@@ -12,7 +12,8 @@ use crate::store::error::Error;
 pub(crate) enum FileId {
     /// The commit log file that starts at this byte.
     Segment(i64),
-    /// A consume queue file, by the queue's serial and the queue offset at which the file starts.
+    /// A consume queue file, by the queue's serial (a number that is unique to the queue within the store) and the
+    /// queue offset at which the file starts.
     Queue(u64, i64),
     /// The index file with this name, which is its creation time as a number.
     Index(u64),
@@ -32,7 +33,7 @@ struct Table {
     files: HashMap<FileId, Slot>,
     /// Logical clock that advances on each use. The slot with the smallest `last_used` is the least recently used.
     use_count: u64,
-    /// Counts calls of `close`.
+    /// Counts calls of `close`, so that `get_or_open` can detect a deletion that happened while it opened a file.
     close_count: u64,
 }
 

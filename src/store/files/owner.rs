@@ -69,8 +69,8 @@ pub fn may_open(marker: Option<&OwnerMarker>, opener: &StoreOwner) -> bool {
     marker.cluster == opener.cluster && marker.broker == opener.broker && is_member
 }
 
-/// Builds the marker for a directory that `opener` may open and whose lock file has inode `lock`. A copied directory,
-/// such as one used to seed a slave, gets `new_copy_id`.
+/// Builds the marker for a directory that `opener` may open and whose lock file has inode `lock_inode`. A copied
+/// directory, such as one used to seed a slave, gets `new_copy_id`.
 fn new_marker(found: Option<&OwnerMarker>, opener: &StoreOwner, lock: u64, new_copy_id: u64) -> OwnerMarker {
     let same_copy = found.filter(|marker| marker.lock == lock);
     OwnerMarker {

@@ -9,7 +9,8 @@
 pub(super) const HEADER_BYTES: u64 = Header::BYTES as u64;
 pub(super) const SLOT_BYTES: u64 = 4;
 
-/// The first 40 bytes of a file.
+/// The first 40 bytes of a file. `begin_*` and `end_*` are the store times (in milliseconds) and commit log positions
+/// of the first and the last indexed message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct Header {
     pub(in crate::store) begin_time: i64,

@@ -5,8 +5,9 @@
 //!                         \---- query, newest first ----/
 //! ```
 //!
-//! Java memory-maps its 420 MB files and touches two random pages for every key. Here keys are buffered in memory, and
-//! a job writes them in batches.
+//! An index file is a hash table: each hash slot points to a chain of items, and an item is one key. Java memory-maps
+//! its 420 MB files and touches two random pages for every key. Here keys are buffered in memory, and a job writes them
+//! in batches.
 
 mod file;
 mod write;
@@ -117,7 +118,7 @@ impl Index {
         i32::try_from(self.options.entries).unwrap_or(i32::MAX)
     }
 
-    /// Returns whether a file is full (Java: `isWriteFull`). The last item has number `entries - 1`.
+    /// Returns whether a file is full (Java: `isWriteFull`). The last item has number `items_max() - 1`.
     fn is_full(&self, header: &Header) -> bool {
         header.count >= self.items_max()
     }

@@ -69,7 +69,8 @@ impl File for FailingFile {
     }
 }
 
-/// No matter where a full disk interrupts a write, the next write keeps all older keys of the modified slots.
+/// No matter where a full disk interrupts a write, the next write keeps all older keys of the modified slots. Each
+/// round lets one more file write succeed, until the whole batch is written.
 #[test]
 fn keys_are_found_after_partially_failed_writes() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Batched writing of pending keys to an index file.
+//! Batched writing of pending keys to an index file. The file is a hash table: each key becomes an item, each hash slot
+//! points to its newest item, and each item points to the previous one of its slot.
 //!
 //! ```text
 //! keys, oldest first -> sort by slot -> read slots (previous items) -> write items -> write slots -> write header

@@ -112,8 +112,9 @@ impl Drop for Block {
 }
 
 impl BlockCache {
-    /// Looks up the block at `start` for one record. The caller will need `upcoming_records` more from it right
-    /// afterwards.
+    /// Looks up the block at `start` for one record, and counts a miss if it is not cached. `truncations` is the log's
+    /// current truncation count; a block cached under another count is evicted. The caller will need `upcoming_records`
+    /// more records from the block right afterwards.
     pub(crate) fn lookup(&self, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> BlockLookup {
         let mut table = self.lock();
         table.is_used = true;

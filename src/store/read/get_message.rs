@@ -1,4 +1,7 @@
 //! Reading messages of a queue (Java: `DefaultMessageStore.getMessage`, `isTheBatchFull`).
+//!
+//! A unit is one consume queue entry. A record is hot if it is so close to the end of the log that it is probably in
+//! the page cache, and cold otherwise.
 
 use bytes::Bytes;
 
@@ -211,8 +214,9 @@ impl View {
 }
 
 impl View {
-    /// Removes corrupt records from the buffer, because clients stop at such a record and drop all that follow. Body
-    /// CRCs are checked only for records that are likely to come from the disk.
+    /// Removes corrupt records from the buffer, because clients stop at such a record and drop all that follow. The
+    /// records of `adjacent_units` begin at `bytes[start]`, and the length of each valid one is added to `lengths`.
+    /// Body CRCs are checked only for records that are likely to come from the disk.
     fn retain_valid_records(
         &self,
         bytes: &mut Vec<u8>,

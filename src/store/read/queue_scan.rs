@@ -1,5 +1,5 @@
-//! Queue scans for the broker's own services. Unlike a pull, a scan returns an entry for every offset, even if its
-//! message is gone.
+//! Queue scans: sequential reads of a queue for the broker's own services. Unlike a pull, a scan returns an entry for
+//! every offset, even if its message is gone.
 
 use bytes::Bytes;
 

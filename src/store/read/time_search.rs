@@ -8,8 +8,9 @@ use crate::store::consume_queue::table::partition_point;
 use crate::store::error::ReadError;
 
 impl View {
-    /// Returns the queue offset for a timestamp. The binary search assumes that store times increase along the queue,
-    /// which holds unless the clock was set back.
+    /// Returns the queue offset for a timestamp: the first message stored at or after `time` for `Boundary::Lower`, and
+    /// the last one stored at or before it for `Boundary::Upper`. The binary search assumes that store times increase
+    /// along the queue, which holds unless the clock was set back.
     ///
     /// Where Java returns 0 or the start of a file whose first messages have expired, this returns the queue's min
     /// offset.

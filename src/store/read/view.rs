@@ -60,7 +60,7 @@ pub struct Usage {
     pub queues_disk_used_ratio: f64,
     /// Store time of the oldest message, if it could be read without blocking.
     pub earliest_store_time: Option<Millis>,
-    /// Store time of the newest message since start.
+    /// Store time of the newest message.
     pub newest_store_time: Millis,
     /// Bytes of the index files.
     pub index_bytes: u64,
@@ -334,7 +334,8 @@ impl View {
         self.shared.queues.retained_messages(includes_topic)
     }
 
-    /// When the oldest message of the log was stored; `None` if the log is empty.
+    /// Returns when the oldest message of the log was stored, or `None` if the log is empty. Reads the first 76 bytes
+    /// of its record, which contain the store time.
     ///
     /// # Errors
     /// As [`View::record_at`].

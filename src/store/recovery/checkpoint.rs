@@ -8,12 +8,13 @@
 //!   24  flushed offset of the master (on slaves)
 //!   32  confirm offset in Controller mode, or commit offset in a DLedger group
 //!   40  log position up to which the queues are flushed (since RocketMQ 5.5)
-//! 4064  mqcontainer extension: "MQC1", CRC, copy of the field at 40, number of messages in all queues or -1
+//! 4064  mqcontainer extension: "MQC1", CRC, copy of the field at 40, sum of all queues' max offsets or -1
 //! ```
 //!
 //! No value in the file is ever ahead of what is durable. A Java broker updates the field at byte 40 but leaves the
 //! bytes after 48 alone, so the extension is valid only while its copy matches that field. A valid extension guarantees
-//! that the position is a record boundary, and can state how many messages the queues must hold.
+//! that the position is a record boundary. Its sum of max offsets lets recovery notice that a queue's files are
+//! missing.
 
 use std::path::Path;
 
@@ -44,8 +45,8 @@ pub(crate) struct Checkpoint {
 /// log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CheckpointExtension {
-    /// Sum of the max offsets of all consume queues at `queues_position`; `None` if unknown, for example because
-    /// dispatch had already passed that position.
+    /// Sum of the max offsets of all consume queues at `queues_position`. It is `None` if unknown, for example because
+    /// the queues already held records after that position.
     pub(crate) message_count: Option<i64>,
 }
 
@@ -110,8 +111,8 @@ impl Checkpoint {
         }
     }
 
-    /// Removes the message count from the saved checkpoint. Call this before deleting queues, so that recovery does not
-    /// mistake the lower total for data loss.
+    /// Removes the sum of max offsets from the saved checkpoint. Call this before deleting queues, so that recovery
+    /// does not mistake the lower sum for data loss.
     pub(crate) fn clear_message_count(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
         let without_count = Some(CheckpointExtension { message_count: None });
         if self.extension.is_none_or(|extension| extension.message_count.is_none()) {

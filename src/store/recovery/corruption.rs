@@ -9,8 +9,9 @@
 //!
 //! The replacement has the length of the corrupt bytes and is a valid record, so that consumers, slaves of any release
 //! and Java brokers can read past it. A lost message is rewritten as a rolled-back transaction message, which is never
-//! delivered. Its half message position is set to its own position, which no real transaction does. This marker lets
-//! the store keep the message's queue offset occupied. As many of the original bytes as possible are preserved.
+//! delivered. Its `prepared_transaction_offset` is set to its own position, which never happens in a real transaction.
+//! This marker lets the store keep the message's queue offset occupied. As many of the original bytes as possible are
+//! preserved.
 
 use bytes::Bytes;
 
@@ -144,8 +145,8 @@ pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Repaired {
     Repaired { bytes: filler_record(corrupt, position), ..Repaired::default() }
 }
 
-/// Searches the header and the length fields for a single flipped bit that makes the record inconsistent. Returns
-/// `true` if it found and corrected one.
+/// Searches the header and the length fields for a single flipped bit that makes the record inconsistent. The header is
+/// 24 bytes longer if both hosts are IPv6. Returns `true` if it found and corrected a bit.
 fn repair_bit_flip(bytes: &mut [u8], position: PhysicalOffset) -> bool {
     let lengths = RecordFrame::lengths_at(bytes);
     let suspects = (SYS_FLAG_AT..HEADER_BYTES + 24).chain(lengths.into_iter().flat_map(|at| at..at + 2));
@@ -174,7 +175,8 @@ fn verify_body(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaired {
     let (crc, flags) = (body_crc(record.body), record.sys_flag);
     let is_lossless = if record.body.is_empty() { true } else { (crc ^ record.body_crc).count_ones() <= 1 };
     if is_lossless {
-        // The body is intact. At most the stored CRC is corrupt.
+        // The body is intact. At most one bit of the stored CRC is corrupt, since a changed body would change many of
+        // its bits.
         write_field(&mut bytes, CRC_AT, &crc.to_be_bytes());
     } else {
         mark_lost(&mut bytes, position, crc, flags);
@@ -182,7 +184,8 @@ fn verify_body(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaired {
     Repaired { bytes, is_lossless, ends_file: false }
 }
 
-/// Marks a record as that of a lost message.
+/// Marks a record as that of a lost message: sets the body CRC, the rollback flag and `prepared_transaction_offset`.
+/// That field starts 12 bytes before the body, and each IPv6 host moves it by 12 bytes.
 fn mark_lost(record: &mut [u8], position: PhysicalOffset, crc: u32, flags: i32) {
     let hosts = [sys_flag::BORN_HOST_V6, sys_flag::STORE_HOST_V6].iter().filter(|bit| flags & **bit != 0).count();
     write_field(record, CRC_AT, &crc.to_be_bytes());
@@ -308,7 +311,8 @@ fn find_in_file(
             }
             at = candidate + 1;
         }
-        // Windows overlap, because a candidate header may span two of them.
+        // Windows overlap by the header bytes that identify a record (all before `SYS_FLAG_AT`), because those may span
+        // two windows.
         let step = if bytes.len() < WINDOW_BYTES { bytes.len() } else { WINDOW_BYTES - SYS_FLAG_AT };
         start = start + i64::try_from(step).unwrap_or(0);
     }

@@ -1,4 +1,8 @@
 //! Execution of the recovery plan: loads queues and index, replays the commit log and erases everything after its end.
+//!
+//! To dispatch a record is to add it to its consume queue and to the index. A queue's tail is its newest entries
+//! (units), which are buffered in memory and not yet in a file. A hole is a range of a file for which no disk space is
+//! allocated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -224,8 +228,11 @@ impl Recovery<'_> {
         plan.expected_messages.is_none_or(|expected| expected == self.shared.queues.message_count())
     }
 
-    /// Reads and dispatches the log from `start` to its end. With `fill_gaps`, a valid forward jump in a queue's
-    /// offsets is accepted; without it, the scan stops there.
+    /// Reads and dispatches the log from `start` to its end, repairing corrupt records on the way. With `fill_gaps`, a
+    /// valid forward jump in a queue's offsets is accepted; without it, the scan stops there.
+    ///
+    /// `window` holds the bytes read from `position` on. It is emptied after a repair, so that the repaired record is
+    /// read again.
     fn read_log(&mut self, start: PhysicalOffset, fill_gaps: bool) -> Result<ScanEnd, Error> {
         let files_end = PhysicalOffset(self.disk_state.files_end);
         let crc = if self.shared.options.store.check_crc_on_recover { BodyCrc::Check } else { BodyCrc::Trust };

@@ -1,4 +1,6 @@
-//! Loading and truncation of the key index (Java: `IndexService.load`).
+//! Loading and truncation of the key index (Java: `IndexService.load`). An index file is a hash table: each key is an
+//! item, and each hash slot points to its newest item. Items are numbered from 1, so a file whose `next_item_number` is
+//! 1 is empty.
 //!
 //! After a crash, Java deletes every file newer than the last full one, and so loses the keys of messages that recovery
 //! does not replay. Here the newest file is truncated to the part known to be durable. This works because its items are
@@ -18,7 +20,7 @@ const ITEMS_PER_READ: i32 = 64 * 1024;
 const SECTOR_BYTES: usize = 512;
 
 /// Loads the index files and returns the names of those it changed. After a crash, keys of records at or after
-/// `durable` are dropped, because the log replay adds them again.
+/// `durable_end` are dropped, because the log replay adds them again.
 pub(super) fn load_index(
     index: &Index,
     disk: &dyn Disk,
@@ -95,7 +97,7 @@ fn remove(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), 
     Ok(())
 }
 
-/// Keeps the items of records before `durable` and rebuilds the slots.
+/// Keeps the items of records before `durable_end` and rebuilds the slots. Returns the new header.
 fn truncate_file(index: &Index, file: &dyn File, old: Header, durable: PhysicalOffset) -> std::io::Result<Header> {
     let mut newest_of_slot = vec![0i32; index.slots() as usize];
     let mut header = Header { used_slots: 0, count: 1, ..old };
@@ -133,8 +135,8 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable: PhysicalO
     Ok(header)
 }
 
-/// Writes the slot part of `header_and_slots`. Sectors that are zero and stay zero are skipped: they may be holes, and
-/// the broker has to start on a full disk.
+/// Writes the slot part of `header_and_slots`. Sectors that are zero and stay zero are skipped: writing them might
+/// allocate disk space, and the broker has to start on a full disk.
 fn write_slots(file: &dyn File, header_and_slots: &[u8]) -> std::io::Result<()> {
     const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
     let mut old = vec![0; header_and_slots.len()];

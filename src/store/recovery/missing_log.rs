@@ -2,8 +2,8 @@
 //! wrong.
 //!
 //! A broker that started with an empty log would restart the queue offsets at 0, and its new messages would be hidden
-//! once the disk is mounted again. A slave is affected too: the store root records which master wrote which part of the
-//! log, so the old log would be mistaken for the new one.
+//! once the disk is mounted again. A slave is affected too. Its store root records which master wrote which part of the
+//! log, and once the disk is back, those records would be applied to the old log instead of the new one.
 
 use std::path::Path;
 

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Invariants:
-//! - All queues are complete below the start of the plan.
+//! - All queues are complete below the position at which the replay starts.
 //! - Data after the end of the log is durably erased before anything is appended, so that no later crash can bring it
 //!   back.
 //! - The checkpoint is lowered before any data is removed.
@@ -115,8 +115,8 @@ impl Store {
     /// The directory is locked or belongs to another broker, a file has a wrong length or is missing, or a file system
     /// call failed.
     pub fn open(options: Options, disk: Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
-        // If the disk is full, give up the space held by the reserve file and retry. This is safe, because a failed
-        // start can always be repeated.
+        // If the disk is full, delete the reserve file, which holds back a little space for this case, and retry. This
+        // is safe, because a failed start can always be repeated.
         reserve::retry_with_reserve(disk.as_ref(), &options.store.reserve(), || {
             Store::try_open(&options, &disk, now, progress)
         })

@@ -1,4 +1,7 @@
 //! Choice of the position from which recovery replays the commit log. This module does no I/O.
+//!
+//! A segment is one log file. The checkpoint's extension is the part of the `checkpoint` file that only mqcontainer
+//! writes, so it is absent after a Java broker has used the store.
 
 use super::checkpoint::Checkpoint;
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -41,7 +44,7 @@ impl DiskState {
 pub(super) enum AtCheckpoint {
     /// The position is 0, or not in the log.
     Outside,
-    /// A record whose stored physical offset equals this position, or an end-of-file blank.
+    /// A record whose stored physical offset equals this position, or the marker that ends a log file.
     Record,
     /// Anything else: zeros after the log's end, or the middle of a record.
     Unknown,
@@ -52,7 +55,7 @@ pub(super) enum AtCheckpoint {
 pub(super) struct Plan {
     /// The log is replayed from here. Queue entries that point at or after this position are rebuilt from the log.
     pub(super) start: PhysicalOffset,
-    /// The total number of messages that the queues must hold below `start`. It reveals a lost queue directory.
+    /// The sum of max offsets that the queues must have below `start`. A different sum reveals a lost queue directory.
     pub(super) expected_messages: Option<i64>,
     /// Whether there is no commit log, in which case the queues and the index are deleted.
     pub(super) is_log_empty: bool,
@@ -111,7 +114,7 @@ mod tests {
     use crate::store::recovery::checkpoint::CheckpointExtension;
 
     /// Describes a crashed store with three log files of 100 bytes, the oldest of which starts at 100. `position` is
-    /// the checkpoint's position. `messages` is the message count in its extension, or `None` for a Java checkpoint
+    /// the checkpoint's position. `max_offset_sum` is the value in its extension, or `None` for a Java checkpoint
     /// without one.
     fn disk_state(position: i64, messages: Option<i64>, at_checkpoint: AtCheckpoint) -> DiskState {
         let queues_position = PhysicalOffset(position);

@@ -46,9 +46,9 @@ pub(super) enum OffsetCheck {
     Repaired,
 }
 
-/// The next expected offset of each queue, tracked over records that are scanned but not dispatched. The flag says
-/// whether the expectation is reliable. It is `false` if the expectation rests on a single record, whose offset may
-/// itself be corrupt.
+/// The next expected offset of each queue, tracked over records that are read but not yet added to their queues. The
+/// flag says whether the expectation is reliable. It is `false` if the expectation rests on a single record, whose
+/// offset may itself be corrupt.
 pub(super) type ExpectedOffsets = BTreeMap<(String, QueueId), (i64, bool)>;
 
 impl Recovery<'_> {
@@ -108,7 +108,10 @@ impl Recovery<'_> {
         Ok(is_found)
     }
 
-    /// Checks a record whose queue offset is out of sequence, and repairs it if it is corrupt.
+    /// Checks a record whose queue offset is out of sequence, and repairs it if it is corrupt. The queue's next record
+    /// decides. If it continues from the found offset, that offset is valid. If it has the expected offset plus one,
+    /// only this record's offset is corrupt. If it has the expected offset itself, this record's topic or queue id is
+    /// corrupt, and its message is lost.
     pub(super) fn check_offset(&mut self, record: &RecordView<'_>, gap: &QueueGap) -> Result<OffsetCheck, Error> {
         self.suspect_offsets += 1;
         if self.suspect_offsets > SUSPECT_OFFSETS_MAX {

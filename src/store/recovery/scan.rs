@@ -1,5 +1,5 @@
-//! Inspection of the store's files before recovery. Its only change is to delete an empty newest log file, which a
-//! crash between creating and sizing the file leaves behind.
+//! Inspection of the store's files before recovery. It changes nothing, except that it deletes empty files, such as the
+//! newest log file after a crash between creating and sizing it.
 
 use std::sync::Arc;
 
@@ -98,7 +98,8 @@ fn at_checkpoint(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -
     let header = read_header(options, disk, position)?;
     Ok(match record::parse_at(&header, position, BodyCrc::Trust) {
         RecordParseResult::Record(_) | RecordParseResult::Blank => AtCheckpoint::Record,
-        // The header is enough to check that the record states this position as its own.
+        // The header is enough to check that the record states this position as its own, in bytes 28 to 36
+        // (PHYSICALOFFSET).
         RecordParseResult::Incomplete { .. } if header.get(28..36) == Some(&position.0.to_be_bytes()[..]) => {
             AtCheckpoint::Record
         }

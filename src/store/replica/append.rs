@@ -89,7 +89,7 @@ impl ReplicaStream {
     }
 
     /// Takes the next chunk from `bytes`, which must start at [`ReplicaStream::received`]. Returns `None` once all
-    /// bytes are consumed.
+    /// bytes are consumed. Corrupt data is rejected the first time, and repaired if the master sends it again.
     pub(crate) fn next(&mut self, bytes: &mut Bytes) -> Result<Option<ReplicatedChunk>, AppendError> {
         if self.corrupt_region.is_none() {
             match self.next_complete(bytes) {
@@ -215,7 +215,8 @@ impl ReplicaStream {
         usize::try_from(self.file_end() - self.end).unwrap_or(0)
     }
 
-    /// Returns how many bytes `partial` needs for the next parsing step: first a header, then the whole record.
+    /// Returns how many bytes `partial` needs for the next parsing step: first a header, then the whole record. Sets
+    /// `in_padding` if the header is the blank that ends the file.
     fn bytes_needed(&mut self) -> Result<usize, AppendError> {
         let remaining_in_file = self.remaining_in_file();
         match RecordHeader::parse(&self.partial) {
@@ -292,8 +293,9 @@ impl Store {
                 Some(AppendError::Busy)
             }
             Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
-                // Accept the leader's data even above `diskSpaceWarningLevelRatio`. It contains the re-appended and
-                // delivered messages that retention must wait for before it can delete files.
+                // Accept the master's data even above `diskSpaceWarningLevelRatio`, up to the higher limit
+                // `pending_until`. Retention can delete a file only after its undelivered messages have been delivered
+                // or appended again, and those records arrive in this data.
                 let is_admitted = self.written() < self.admission.byte_limits.pending_until;
                 self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
             }),

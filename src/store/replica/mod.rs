@@ -1,12 +1,12 @@
-//! Writes to a follower's commit log, which is a byte-for-byte replica of its master's (Java: `CommitLog.appendData`,
-//! `DefaultMessageStore.truncateFiles`).
+//! Writes to the commit log of a follower (a slave or DLedger follower), which is a byte-for-byte replica of its
+//! master's (Java: `CommitLog.appendData`, `DefaultMessageStore.truncateFiles`).
 //!
 //! `append` writes the bytes received from the master. `truncate` removes records that a new master does not have.
 //! `quarantine` keeps discarded data in the directory `set-aside`, as a store that a broker can open.
 //!
 //! Invariants:
 //!
-//! - Only whole, validated records are written, even if a frame ends in the middle of one.
+//! - Only whole, validated records are written, even if a replication frame ends in the middle of one.
 //! - The checkpoint is lowered before the log is truncated. After a crash, the log is either unchanged or truncated,
 //!   and recovery completes the work.
 

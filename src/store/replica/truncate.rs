@@ -116,7 +116,8 @@ impl Store {
         self.truncation.is_some()
     }
 
-    /// Returns the next truncation job once no other job is running. No other job starts until the truncation is done.
+    /// Starts the next job of a requested truncation once no other job is running, and returns its work. No other job
+    /// starts until the truncation is done.
     pub(in crate::store) fn truncation_work(&mut self) -> Option<Work> {
         if !self.is_idle() {
             return None;

@@ -29,7 +29,8 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Checks whether an entry may be written at `position`. `priority` is called only when space is short.
+    /// Checks whether an entry (a message or a batch) may be written at log offset `position`. `priority` is called
+    /// only when space is short.
     pub(crate) fn check(
         &self,
         shared: &Shared,
@@ -69,8 +70,9 @@ pub(super) fn usage_limit_reason(shared: &Shared, resource: &str) -> String {
     format!("more than {limit} % of the {resource} is used (diskSpaceWarningLevelRatio)")
 }
 
-/// Returns whether a producer's message would create a queue or lite topic, now or when it is delivered. System, retry
-/// and dead letter topics are exempt and may use the inodes above the warning level.
+/// Returns whether a producer's message would create a queue or lite topic, now or, for a delayed or half message, when
+/// it is delivered to its real topic. System, retry and dead letter topics are exempt and may use the inodes above the
+/// warning level.
 fn needs_new_queue(shared: &Shared, record: &NewRecord<'_>) -> bool {
     let property = |name| properties::get_stored(record.properties, name);
     let target = match topic_name::is_system(record.topic) {
@@ -123,8 +125,9 @@ impl Store {
         (self.admission.queue_limits, self.admission.lacks_inodes) = (limits, lacks_inodes);
     }
 
-    /// Called after an append. Marks the disk as full, or requests a checkpoint and a disk usage check, if the
-    /// respective limit is reached.
+    /// Called after an append. Marks the disk as full if the log has reached the limit for sends. If many queues were
+    /// created, it requests a checkpoint, which creates their files, and then a disk usage check, which counts the
+    /// remaining inodes.
     pub(crate) fn check_limits(&mut self) {
         if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.sends_until {
             self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK)), &mut Vec::new());

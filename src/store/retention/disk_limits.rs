@@ -2,7 +2,8 @@
 //!
 //! Pending work is work that the broker has accepted but not finished, such as a delayed message or an open
 //! transaction. Before retention deletes a log file, it copies such messages forward, which means appending them again.
-//! The headroom is the disk space kept free for those copies. The warning level is `diskSpaceWarningLevelRatio`.
+//! The headroom is the disk space kept free for those copies. The warning level is `diskSpaceWarningLevelRatio`. A
+//! leader is a master's store, and a follower is a slave's.
 //!
 //! Each arrow shows up to which disk usage a priority may write:
 //!
@@ -39,8 +40,8 @@ const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
 /// A new queue needs a directory for its topic, one for itself, and a file.
 const INODES_PER_QUEUE: u64 = 3;
 
-/// New queues get their files as soon as they need a hundredth of the disk's inodes in total, so that other brokers on
-/// the disk see those inodes as used.
+/// New queues get their files as soon as they need the disk's inodes divided by this number in total. Other brokers on
+/// the disk then see those inodes as used.
 const INODE_BATCHES: u64 = 100;
 
 /// The priority of an append, which determines how full the disk may be for it.
@@ -67,7 +68,7 @@ pub(crate) struct ByteLimits {
 }
 
 impl Default for ByteLimits {
-    /// No limits.
+    /// No limits. `pending_until` can be 0, because it matters only once sends are rejected.
     fn default() -> ByteLimits {
         let unlimited = PhysicalOffset(i64::MAX);
         ByteLimits { sends_until: unlimited, pending_until: PhysicalOffset(0), check_at: unlimited }

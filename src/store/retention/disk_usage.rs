@@ -13,8 +13,8 @@ use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::Error;
 use crate::store::shared::Shared;
 
-/// Pending work that the broker knows only by queue offset. The disk usage check resolves the offsets to log positions,
-/// because that may need disk I/O.
+/// Unresolved half messages and undelivered delayed messages, which the broker knows only by queue offset. The disk
+/// usage check resolves the offsets to log positions, because that may need disk I/O.
 #[derive(Clone, Debug, Default)]
 pub struct Backlog {
     /// Queue offset of the oldest half message whose transaction may be unresolved.
@@ -39,8 +39,8 @@ pub(crate) struct DiskReport {
     pub(crate) disks: Disks,
     /// Inode usage of the disk that holds the consume queues.
     pub(super) inodes: Option<Inodes>,
-    /// No unresolved half message lies before this position. The field `delayed` is the same bound for undelivered
-    /// delay level messages.
+    /// No unresolved half message lies before this position. The field `oldest_delayed_position` is the same bound for
+    /// undelivered delay level messages.
     pub(super) half_message: Option<PhysicalOffset>,
     pub(crate) delayed: Option<PhysicalOffset>,
 }
@@ -60,7 +60,8 @@ pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput
     Ok(DiskReport {
         segments: policy::ages(&entries),
         disks,
-        // Some network file systems always report that no inode is free.
+        // Some network file systems always report that no inode is free. Ignore such a report if a file can still be
+        // created.
         inodes: inodes.filter(|inodes| inodes.available > 0 || !can_create_file(disk, queues)),
         half_message: half_message
             .and_then(|offset| oldest_pending_position(shared, TRANSACTION_HALF, QueueId(0), offset)),

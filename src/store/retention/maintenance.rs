@@ -72,7 +72,8 @@ pub(crate) struct Maintenance {
     pub(super) last_disk_check: Option<Moment>,
     pub(crate) clock_jumps: policy::ClockJumps,
     pins: RetentionPins,
-    /// Position of the oldest record that the broker or the timer wheel needs, apart from those in `backlog`.
+    /// Position of the oldest record that the broker or the timer wheel needs, apart from the half and delayed messages
+    /// in `backlog`.
     pinned_from: Option<PhysicalOffset>,
     backlog: Backlog,
     /// Number of created queues whose files exist. `queues_being_checkpointed` is its value once the running checkpoint
@@ -99,7 +100,7 @@ pub(crate) struct Maintenance {
     /// Queues whose files hold stale entries. These must be erased before the checkpoint passes the record that made
     /// them stale.
     pub(crate) shortened: Vec<Arc<Queue>>,
-    /// Shortened queues handed to a job for trimming. They stay here until the job has succeeded.
+    /// Queues whose stale entries a job is erasing. They stay here until the job has succeeded.
     being_trimmed: Vec<Arc<Queue>>,
     pub(crate) topics_to_delete: Vec<String>,
     /// Set when the queues' max offsets that another broker reported need saving. The value is the position that that
@@ -110,16 +111,18 @@ pub(crate) struct Maintenance {
     pub(crate) creating_segment: Option<i64>,
     /// Whether a job is scanning records for their queue offsets.
     pub(crate) is_scanning_offsets: bool,
-    /// Start position of a log file that could not be created ahead of time. The append that needs it creates it.
+    /// Start position of the last log file that a job was asked to create ahead of time. There is no second attempt: if
+    /// the job failed, the append that needs the file creates it.
     pub(crate) segment_failed: Option<i64>,
 }
 
-/// The total message count of all queues when the log was dispatched up to `position`.
+/// The sum of all queues' max offsets when the log was dispatched up to `position`. A checkpoint stores it, so that
+/// recovery can notice missing queue files.
 #[derive(Clone, Copy, Debug)]
 struct QueueTotals {
     position: PhysicalOffset,
     messages: i64,
-    /// Number of topic removals at that time. A later removal invalidates `messages`.
+    /// Number of topic removals at that time. A later removal invalidates `max_offset_sum`.
     removals: u64,
 }
 
@@ -260,8 +263,8 @@ impl Store {
         self.maintenance.is_queue_cleanup_requested = true;
     }
 
-    /// Returns the next maintenance job that is due. Deletions come before writes, so that the files of a recreated
-    /// topic are not deleted.
+    /// Takes the next maintenance job that is due. Deletions come before writes, so that the files of a recreated topic
+    /// are not deleted.
     pub(in crate::store) fn maintenance_work(&mut self, now: Now) -> Option<Work> {
         if self.maintenance.running {
             return None;
@@ -333,7 +336,7 @@ impl Store {
         }
     }
 
-    /// Returns when [`Store::maintenance_work`] next has time-triggered work.
+    /// Returns when `Store::take_maintenance_work` next has time-triggered work.
     pub(crate) fn maintenance_deadline(&self) -> Option<Moment> {
         if self.maintenance.running {
             return None;
@@ -381,9 +384,9 @@ impl Store {
 
     /// Returns the checkpoint to save once everything dispatched so far is durable.
     fn next_checkpoint(&self, planned: Option<QueueTotals>) -> Checkpoint {
-        // With ASYNC_FLUSH, messages are dispatched before they are durable, so a busy store knows its message count
-        // only at the planned position. Without the count, recovery would not notice a queue whose files are missing.
-        // All these positions are record boundaries.
+        // With ASYNC_FLUSH, messages are dispatched before they are durable, so a busy store knows the sum of its max
+        // offsets only at the planned position. Without that sum, recovery would not notice a queue whose files are
+        // missing. All these positions are record boundaries.
         let flushed = self.flush.flushed();
         let is_valid =
             |totals: &QueueTotals| totals.position <= flushed && totals.removals == self.shared.queues.removals();
@@ -532,7 +535,8 @@ impl Store {
         )
     }
 
-    /// Returns whether a leader should copy the pending work below `blocked_until` forward.
+    /// Advances the pass that copies pending work forward, and returns whether a leader should now copy the work below
+    /// `blocked_until`, the end of the first pinned file.
     fn is_worth_copying(&mut self, blocked_until: Option<PhysicalOffset>, disk: &LogDisk, now: Moment) -> bool {
         let interval = millis(self.shared.settings().retention.clean_interval);
         // Pause only briefly when there is no space for deliveries, because then only the next copy pass can free

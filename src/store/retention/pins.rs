@@ -4,11 +4,13 @@
 //! message. The broker releases a pinned file by copying these messages forward, which means appending them again.
 //!
 //! ```text
-//! check finds a pinned file --> View::expiring_before --> the broker appends copies --> next check deletes the file
+//! disk usage check finds a pinned file --> the broker is notified (View::expiring_before) and appends copies
+//!     --> the next check deletes the file
 //! ```
 //!
-//! `disk_limits.rs` reserves space for the copies. Pending work is dropped only as a last resort: by a leader whose
-//! full disk has allowed no progress for ten minutes, and by a follower that has no space left for its leader's copies.
+//! `disk_limits.rs` reserves space for the copies. Pending work is dropped only as a last resort: by a leader (master)
+//! whose full disk has allowed no progress for ten minutes, and by a follower (slave) that has no space left for its
+//! leader's copies.
 
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
@@ -47,8 +49,8 @@ struct Stall {
     is_reported: bool,
 }
 
-/// One pass of copying all files forward while disk space stays low. If pending work fills the files, another pass
-/// would free nothing.
+/// One pass of copying all files forward while disk space stays low. It runs `until` the offset at which the log ended
+/// when it began. If pending work fills the files, another pass would free nothing.
 #[derive(Clone, Copy, Debug)]
 enum CopyPass {
     Running { until: PhysicalOffset },
@@ -62,8 +64,9 @@ impl RetentionPins {
         }
     }
 
-    /// Returns whether to copy forward the file reported by [`RetentionPins::exclude_pinned`] now. `end` is the end of
-    /// the log. After a full pass, copying pauses for `pause_millis` or until the log has grown by one file.
+    /// Starts, continues or ends the copy pass, and returns whether the pinned file should be copied forward now.
+    /// `pinned_file_end` is the result of [`RetentionPins::exclude_pinned`]. After a full pass, copying pauses for
+    /// `pause_millis` or until the log has grown by one file. A pause does not count as a stall.
     pub(super) fn is_worth_copying(
         &mut self,
         expiring: Option<PhysicalOffset>,
@@ -87,8 +90,11 @@ impl RetentionPins {
         matches!(self.copy_pass, Some(CopyPass::Running { .. }))
     }
 
-    /// Removes the pinned files from `to_delete` and returns the end of the first one. Files are copied forward one at
-    /// a time, so that the copies need at most one file's worth of space.
+    /// Cuts `to_delete`, the start offsets of the files to delete, off at the first pinned file and returns that file's
+    /// end. Files are copied forward one at a time, so that the copies need at most one file's worth of space.
+    ///
+    /// Returns `None` if none of the files is pinned, or if pending work is given up. In the latter case the pinned
+    /// file stays in `to_delete`.
     pub(crate) fn exclude_pinned(
         &mut self,
         to_delete: &mut Vec<i64>,
@@ -138,7 +144,7 @@ mod tests {
     use super::*;
 
     /// Simulates a disk usage check at time `now` that wants to delete three files of 100 bytes, while the record at
-    /// `from` is pinned. Returns how many it may delete, and the end of the pinned file.
+    /// offset `oldest_pinned` is pinned. Returns how many it may delete, and the end of the pinned file.
     fn check_disk(pins: &mut RetentionPins, from: i64, pressure: DiskPressure, now: i64) -> (usize, Option<i64>) {
         let mut to_delete = vec![0, 100, 200];
         pins.set_oldest_pinned(Some(PhysicalOffset(from)));

@@ -108,7 +108,7 @@ pub(crate) struct Disks {
 /// The result of applying the retention policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionDecision {
-    /// Files to delete, oldest first.
+    /// Start offsets of the files to delete, oldest first.
     pub(crate) delete: Vec<i64>,
     /// Description of the disk that is above the warning level, if any. Writes are rejected until it has more space.
     pub(crate) full_disk: Option<&'static str>,
@@ -171,7 +171,7 @@ fn is_above(disk: DiskSpace, percent: u8) -> bool {
     u128::from(used) * 100 > u128::from(disk.total) * u128::from(percent)
 }
 
-/// Keeps only the files in `delete` that lie below `checkpointed_base`, a file start up to which all derived data is
+/// Keeps only the files in `to_delete` that lie below `checkpointed_base`, a file start up to which all derived data is
 /// durable. Otherwise a crash could lose state that the remaining log cannot restore, such as a queue's max offset.
 ///
 /// If the disk is too full to write a checkpoint (`is_out_of_space`), the oldest file is deleted anyway to make space.
@@ -283,8 +283,8 @@ mod tests {
         assert_eq!(decide(&fresh, 91), (vec![0], Some("disk of the consume queues and the index")));
     }
 
-    /// Asserts the ages computed for files dated `written` hours ago, oldest first, by a clock that may have been
-    /// wrong.
+    /// Asserts that files whose modification times lie `written` hours ago get the `expected` ages in hours. The files
+    /// are listed oldest first, and the clock may have been wrong when they were written.
     fn check_ages(jumps: &ClockJumps, written: &[i64], expected: &[i64]) {
         let now = jumps.last_observed.unwrap_or_default().wall;
         let segment = |hours: &i64| SegmentAge { base: 0, modified: Millis(now.0 - hours * HOUR), bytes: 100 };

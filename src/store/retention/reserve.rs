@@ -27,8 +27,9 @@ pub(crate) fn ensure(disk: &dyn Disk, path: &Path, space: DiskSpace) -> Result<(
     file.write_all_at(0, &[b'.'; RESERVE_BYTES]).and_then(|()| file.sync()).map_err(Error::io("write", path))
 }
 
-/// Removes the `abort` file at a graceful shutdown. If the reserve is used up, `abort` is renamed to be the new
-/// reserve, so that no other program takes the block and the inode that the next start needs.
+/// Removes the `abort` file, which marks a running broker, at a graceful shutdown. If the reserve at `path` is used up,
+/// `abort` is renamed to be the new reserve, so that no other program takes the block and the inode that the next start
+/// needs.
 pub(crate) fn remove_abort(disk: &dyn Disk, abort: &Path, path: &Path) -> io::Result<()> {
     if !disk.exists(path) && disk.rename(abort, path).is_ok() { Ok(()) } else { disk.remove(abort) }
 }

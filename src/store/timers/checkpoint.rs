@@ -6,7 +6,7 @@
 //!
 //! Progress is the set of timers that are done. It is external if the commit log has no record of it. A slave that is
 //! acting master escapes due timers, which means that it sends them to other masters. A unit is one timer's entry in
-//! the timer log.
+//! the timer log. A slot groups the timers that are due in the same interval, and a tick is one half of a slot.
 
 use std::path::PathBuf;
 
@@ -118,7 +118,7 @@ pub(super) struct TimerCheckpointFile {
     /// `mappedFileSizeTimerLog` and `timerPrecisionMs` of the timer log; zeros if the timer log must be rebuilt.
     pub(super) format: [i64; 2],
     pub(super) external: TimerProgress,
-    /// The checksum of the snapshot that belongs to this timer log.
+    /// The checksum of the snapshot of the wheel's slots (`config/timerslots`) that belongs to this timer log.
     pub(super) snapshot_checksum: u32,
     pub(super) exceptions: ProgressExceptions,
 }
@@ -184,8 +184,8 @@ impl TimerCheckpointFile {
     /// external progress: mqcontainer brokers learn the rest from the commit log, together with the delivered messages.
     pub(super) fn encode_response(&self, min_offset: QueueOffset) -> Vec<u8> {
         let mut java = self.java;
-        // A Java master cannot represent delivery gaps. A version below its own makes it ignore this checkpoint and
-        // continue where it was.
+        // A Java master cannot represent delivery gaps, the time ranges in which this slave has not delivered every
+        // timer. A version below its own makes it ignore this checkpoint and continue where it was.
         if self.exceptions.has_gaps() {
             java.version.state_version = -1;
         }

@@ -4,6 +4,9 @@
 //! a unit (an entry) in the timer log, and the units of a slot form a linked chain. A recall is a record that cancels a
 //! timer. Progress is the set of timers that are done, and a progress record stores it in the commit log.
 //!
+//! A timer is requeued, or copied forward, when its record is appended to the timer topic again. It is rolled when a
+//! Java broker does that.
+//!
 //! Timers are delivered in tick order, and within a tick in send order. The exception is a burst (a very large slot):
 //! later ticks overtake it, and it gets the batch capacity that they leave. A timer is done only once the commit log
 //! records that, so a [`DueBatch`] that is not appended is simply built again.
@@ -99,7 +102,8 @@ pub(super) struct TickScan {
     tick: Tick,
     /// The next unit to scan; `None` once the scan is complete.
     next: Option<TimerLogOffset>,
-    /// Number of pending timers found. `bookmarks` holds the position of one in every [`APPENDS_MAX`] of them.
+    /// Number of pending timers found. `bookmarks` holds the position of one in every [`APPENDS_MAX`] of them, so that
+    /// each batch needs to read only its own part of the chain.
     timers_seen: usize,
     bookmarks: Vec<(TimerLogOffset, QueueOffset)>,
     /// Keys of the recalls in the slot.
@@ -149,7 +153,8 @@ impl TickScan {
 }
 
 impl Wheel {
-    /// Returns the next batch of timers that are due at `now` or that retention needs copied forward.
+    /// Returns the next batch of timers that are due at `now` or that retention needs copied forward. Of the bursts,
+    /// only one of the smallest gets the remaining capacity.
     pub(super) fn next_due_batch(&mut self, now: Millis, delivery: Delivery) -> Result<Option<DueBatch>, Error> {
         let Some(indexed_until) = self.indexed_until else { return Ok(None) };
         let appends = delivery == Delivery::Append;
@@ -277,7 +282,7 @@ impl Wheel {
         Ok(())
     }
 
-    /// Returns the tick's units from `bookmark` back to queue offset `below`, newest first.
+    /// Returns the tick's units from `bookmark` back to queue offset `done_below`, newest first.
     fn read_chain_segment(
         &mut self,
         tick: Tick,

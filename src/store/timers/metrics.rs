@@ -40,7 +40,7 @@ pub struct WheelMetrics {
     pub sampled_at: Now,
     /// Totals over all topics.
     pub all: TopicTimers,
-    /// Counts by topic hash, since a timer log unit stores only the hash.
+    /// Counts by the hash of the topic, since a timer log unit stores only the hash.
     topics: BTreeMap<i32, TopicTimers>,
     /// Number of waiting timers per bucket of [`DUE_BOUNDS_SECONDS`].
     pub due_within: [i64; DUE_BOUNDS_SECONDS.len()],
@@ -105,7 +105,8 @@ impl WheelMetrics {
         }
     }
 
-    /// Computes the rates and the per-slot metrics, and publishes a copy to readers.
+    /// Computes the rates and the per-slot metrics, and publishes a copy to readers. A slot with more than `slot_max`
+    /// timers counts as congested.
     pub(super) fn publish(&mut self, view: &View, now: Now, slots: &Slots, slot_max: i32) {
         if let Some(before) = view.timer_metrics() {
             let millis = now.steady.since(before.sampled_at.steady).unsigned_abs().max(1);

@@ -20,7 +20,7 @@
 //! Invariants:
 //! - No timer is delivered early.
 //! - A timer is delivered only after every record stored before its due time is indexed, because one of them may recall
-//!   it.
+//!   (cancel) it.
 //! - A progress record follows the messages that it covers.
 //! - The checkpoint refers only to durable parts of the commit log.
 //! - A store without timers has no wheel.

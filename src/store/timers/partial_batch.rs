@@ -25,8 +25,8 @@ use crate::store::error::{Error, ReadError};
 /// Value of the message `flag` field that marks a progress record as the start of a batch.
 pub const BATCH_START_FLAG: i32 = 1;
 
-/// Converts a timer's log position to the backlink stored in its delivered message, and vice versa. A backlink is
-/// negative, so it cannot be mistaken for a half message position.
+/// Converts a timer's log position to the backlink stored in its delivered message, and vice versa: the bitwise
+/// complement equals `-1 - position`. A backlink is negative, so it cannot be mistaken for a half message position.
 #[must_use]
 pub fn timer_backlink(position: PhysicalOffset) -> PhysicalOffset {
     PhysicalOffset(!position.0)

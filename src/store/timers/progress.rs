@@ -1,8 +1,8 @@
 //! Timer progress: the set of timers that are done, meaning delivered, recalled or copied forward (appended again so
 //! that retention can delete their file). This module does no I/O.
 //!
-//! For each tick (half a slot of the timer wheel), the progress holds the queue offset in the timer topic below which
-//! that tick's timers are done:
+//! A slot of the timer wheel groups the timers that are due in the same interval, and a tick is one half of a slot. For
+//! each tick, the progress holds the queue offset in the timer topic below which that tick's timers are done:
 //!
 //! ```text
 //! queue offset  |#########     ####
@@ -22,7 +22,7 @@ use std::ops::Range;
 use crate::protocol::ids::{Millis, QueueOffset};
 
 /// One half of a slot's time span; the second is called the late one. Each half is delivered when it ends, so that no
-/// timer is delayed by a whole slot.
+/// timer is delayed by a whole slot. The value is twice the slot's time in milliseconds, plus 1 for the late half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tick(i64);
 

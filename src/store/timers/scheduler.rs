@@ -35,14 +35,14 @@ pub(in crate::store) struct TimerScheduler {
     /// Whether the running step is applying external progress.
     is_applying_external: bool,
     delivery: Option<Delivery>,
-    /// The wall and monotonic time of the last `wheel_work` call.
+    /// The wall and monotonic time of the last `start_wheel_step_if_due` call.
     now: Now,
     step_started_at: Moment,
     not_before: Moment,
 }
 
 /// The wheel's upcoming work and the part of the log that retention must keep for it, as of its last step.
-/// `has_unlogged` says whether the wheel knows of deliveries that no progress record covers yet.
+/// `has_unlogged_progress` says whether the wheel knows of deliveries that no progress record covers yet.
 #[derive(Clone, Copy, Default)]
 struct WheelStatus {
     next_maintenance: Option<Moment>,
@@ -133,8 +133,8 @@ impl TimerStep {
 
 impl Store {
     /// Sets how the broker can deliver timers now; `None` pauses delivery. Batches arrive as [`Event::TimersDue`]. The
-    /// broker requests the next batch once the progress of the previous one is dispatched or reported as external
-    /// progress.
+    /// broker requests the next batch once the progress record of the previous one is readable, or its progress has
+    /// been reported as external.
     pub fn deliver_timers(&mut self, delivery: Option<Delivery>) {
         self.timers.delivery = delivery.filter(|_| !self.stopping);
     }
@@ -181,7 +181,7 @@ impl Store {
         deadlines.into_iter().flatten().min().map(|at| at.max(self.timers.not_before))
     }
 
-    /// Returns the next wheel step if one is due.
+    /// Starts the next wheel step if one is due, and returns it for a job to run.
     pub(in crate::store) fn wheel_work(&mut self, now: Now) -> Option<Box<TimerStep>> {
         self.timers.now = now;
         self.wheel_deadline().filter(|at| *at <= now.steady)?;

@@ -24,7 +24,7 @@ const WRITE_CHUNK_BYTES: usize = 64 << 10;
 pub(super) struct Snapshot {
     /// The range of timer log units that the slots cover.
     pub(super) units: Range<TimerLogOffset>,
-    /// Commit log position and store time of the last unit's record.
+    /// Commit log position and store time of the record of the last timer in `units`.
     pub(super) newest: (PhysicalOffset, Millis),
     /// Number of waiting timers per topic hash.
     pub(super) waiting: Vec<(i32, i64)>,

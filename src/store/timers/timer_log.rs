@@ -33,7 +33,7 @@ pub(super) struct TimerLog {
     files: Arc<OpenFiles>,
     dir: PathBuf,
     file_bytes: i64,
-    /// The range of the timer log that is stored in files.
+    /// The range of the timer log that is stored in files. `unsaved` holds the bytes that follow it.
     saved: Range<TimerLogOffset>,
     unsaved: Vec<u8>,
     /// Start position and bytes of the last read, kept as a cache.

@@ -23,8 +23,8 @@ pub(super) const MAGIC_AT: usize = 12;
 const MAGIC: i32 = 1;
 const MAGIC_ROLL: i32 = 2;
 const MAGIC_DELETE: i32 = 4;
-/// Magic for a unit that Java must not deliver. Java takes it for a recall, and skips it because its record names no
-/// timer to delete.
+/// Magic for a unit that Java must not deliver. Java takes it for a recall (a record that cancels a timer), and skips
+/// it because its record names no timer to delete.
 pub(super) const MAGIC_DONE: i32 = MAGIC | MAGIC_DELETE;
 /// Number of slots that the wheel spans: seven days at one slot per second, as in Java.
 pub(super) const SPAN_SLOTS: i64 = 7 * 24 * 3_600;
@@ -44,7 +44,8 @@ pub(super) struct TimerUnit {
     pub(super) topic_hash: i32,
     /// Whether this unit recalls another timer of its slot.
     pub(super) is_recall: bool,
-    /// Whether the timer is due beyond the wheel's span. At its tick it is requeued instead of delivered.
+    /// Whether the timer is due beyond the wheel's span. At its tick it is appended to the timer topic again instead of
+    /// being delivered.
     pub(super) is_beyond_span: bool,
     /// Whether a Java broker rolled (appended again) this timer. It then replaces the earlier records of the same
     /// message.

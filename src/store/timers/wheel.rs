@@ -4,10 +4,13 @@
 //! - A unit is one timer's entry in the timer log. A slot groups the timers that are due in the same interval, and its
 //!   units form a chain. A tick is one half of a slot.
 //! - A recall is a record that cancels a timer.
-//! - A timer is copied forward when it is appended again so that retention can delete its file.
+//! - A timer is copied forward when it is appended again so that retention can delete its file. It is rolled when a
+//!   Java broker appends it again.
 //! - Progress is the set of timers that are done. A progress record stores it in the commit log. External progress
-//!   covers deliveries without such a record, made by a Java broker or by a slave as acting master.
-//! - A record is confirmed once it is flushed or committed as the configuration requires, and can be dispatched.
+//!   covers deliveries without such a record, made by a Java broker or by a slave as acting master. Such a slave
+//!   escapes due timers, which means that it sends them to other masters.
+//! - A record is confirmed once it is flushed or committed as the configuration requires, and can become readable.
+//! - A step is one job that does a bounded amount of this work.
 
 use std::ops::RangeInclusive;
 
@@ -34,7 +37,8 @@ use crate::store::{QueueScan, Range, ReadMode, ScanEntry, ScanLimit, View};
 /// Limit for one read of the timer topic. One step makes at most `SCANS_PER_STEP` such reads.
 const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 512 << 10 };
 const SCANS_PER_STEP: usize = 8;
-/// Maximum number of units that one step processes in each phase (load, sweep, scan).
+/// Maximum number of units that one step processes in each phase: loading units at startup, removing finished ones, and
+/// scanning chains for due timers.
 pub(super) const STEP_UNITS: usize = 32 << 10;
 /// Number of most recent progress records to read. The last one is sufficient, and the others are a fallback if it is
 /// corrupt.
@@ -59,8 +63,8 @@ pub(super) struct Wheel {
     pub(super) slots: Slots,
     /// Position of the first unit not yet loaded into `slots`. It lags behind the timer log's end only after a start.
     loaded: TimerLogOffset,
-    /// Queue offset of the first timer without a unit. `newest` holds the commit log position and store time of the
-    /// timer before it.
+    /// Queue offset of the first timer without a unit. `newest_indexed` holds the commit log position and store time of
+    /// the timer before it.
     pub(super) indexed: QueueOffset,
     newest: (PhysicalOffset, Millis),
     /// The end offset of the timer topic and the time at which it was sampled. Cleared once indexing reaches that
@@ -68,7 +72,7 @@ pub(super) struct Wheel {
     index_target: Option<(QueueOffset, Millis)>,
     /// The time up to which indexing is complete: all timers that were confirmed at this time are indexed.
     pub(super) indexed_until: Option<Millis>,
-    /// The progress recorded in the commit log. `next_progress` is the queue offset of the first unread progress
+    /// The progress recorded in the commit log. `next_progress_offset` is the queue offset of the first unread progress
     /// record.
     logged: TimerProgress,
     pub(super) next_progress: QueueOffset,
@@ -363,8 +367,9 @@ impl Wheel {
         }
     }
 
-    /// Adds the unit at `loaded` to its slot and returns the slot's previous unit. A unit that is already done does not
-    /// create a slot, unless it is a recall whose timer may still follow.
+    /// Adds the unit at `loaded_until` to its slot and returns the slot's previous unit. A unit that is already done
+    /// does not create a slot, unless it is a recall whose timer may still follow. `is_new` is false for a unit
+    /// reloaded from the timer log at startup.
     fn add_to_slot(&mut self, unit: &TimerUnit, is_new: bool) -> Option<TimerLogOffset> {
         let (position, time) = (self.loaded, unit.tick.slot());
         (self.loaded, self.newest) = (self.log.next_position(position), (unit.physical, unit.store_time));

@@ -1,4 +1,5 @@
-//! Command-line options of `mqcontainer bench` and their validation.
+//! Command-line options of `mqcontainer bench` and their validation. A worker is a task that has one request in flight
+//! at a time.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -263,7 +264,8 @@ impl SendArguments {
         Ok(workers)
     }
 
-    /// Returns the rate in requests per second, or `None` for a closed loop.
+    /// Returns the rate in requests per second, or `None` if no `--rate` is given, in which case each request follows
+    /// the previous response.
     pub(super) fn request_rate(&self) -> Result<Option<f64>, Error> {
         match self.rate {
             Some(rate) if !(0.1..=1e8).contains(&rate) => {

@@ -1,10 +1,10 @@
-//! SVG charts: a grid of panels, each with one bar or line per compared system.
+//! SVG charts: a grid of panels, each with one bar or line per compared system. All positions and sizes are in pixels.
 
 use std::fmt::Write as _;
 
 use super::stats::format_number;
 
-/// A panel of a chart.
+/// A panel that can be drawn as part of a chart.
 pub trait Draw {
     /// Appends the panel's SVG to `out`, with its upper left corner at `origin`.
     fn draw(&self, out: &mut String, legend: &[LegendEntry], origin: (f64, f64));
@@ -14,7 +14,7 @@ pub trait Draw {
 pub struct BarPanel {
     pub title: String,
     pub unit: &'static str,
-    /// [`LESS_IS_BETTER`] or [`MORE_IS_BETTER`].
+    /// The caption that says which direction is better: [`LESS_IS_BETTER`] or [`MORE_IS_BETTER`].
     pub better: &'static str,
     /// Values in legend order; `None` if a value was not measured.
     pub bars: Vec<Option<f64>>,

@@ -126,8 +126,8 @@ impl Cluster {
         Ok(results)
     }
 
-    /// Returns the queues of a topic. For a new topic, waits until `masters` brokers have it, because its route grows
-    /// one broker at a time.
+    /// Returns the queues of a topic. For a new topic, `expected_masters` is the number of masters on which it was
+    /// created. The call then waits until all of them appear in the route, which grows one broker at a time.
     async fn queues(
         &self,
         common: &CommonArguments,
@@ -157,8 +157,8 @@ impl Cluster {
         }
     }
 
-    /// Keeps only the queues of the broker `name`. If it has none, the error lists the brokers that could be used
-    /// instead.
+    /// Keeps only the queues of the broker `name`. Fails if the NameServer does not know that broker. Also fails if
+    /// only other brokers have queues, with an error that lists them.
     async fn filter_by_broker(
         &self,
         name: &str,

@@ -1,4 +1,5 @@
-//! Consumer workers: one per queue, using long polls.
+//! Consumer workers: one per queue, using long polls. Each worker records its results in `Recorders`, the shared
+//! statistics of the current one-second interval.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ struct Worker {
     env: Env,
     workers: Tasks,
     client: Client,
-    /// The broker index and the connection index.
+    /// The broker index and the connection index, which select this worker's statistics in `recorders`.
     recorder_key: (usize, usize),
     target: TargetQueue,
     topic: String,

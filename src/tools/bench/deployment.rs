@@ -28,8 +28,8 @@ impl Broker<'_> {
     }
 }
 
-/// Returns an mqcontainer configuration that includes the broker files `confs`. It serves `/metrics` if `http` is
-/// given.
+/// Returns an mqcontainer configuration that includes the broker files `confs`. If `http` is given, the container
+/// serves `/metrics` at that address.
 pub fn container(port: u16, namesrv: &str, confs: &[PathBuf], http: Option<&str>) -> String {
     let mut text =
         format!("[container]\nlistenPort = {port}\nnamesrvAddr = \"{namesrv}\"\nbindAddress = \"127.0.0.1\"\n");

@@ -16,7 +16,7 @@ use super::schedule::Overdue;
 const LATENCY_MAX: Duration = Duration::from_secs(3_600);
 /// Maximum number of distinct error reasons. A limit is needed because response codes come from the network.
 const ERRORS_MAX: usize = 64;
-/// Limits the number of recorders, because each one holds 190 KB.
+/// Maximum number of recorders, except that each broker gets at least one. Each recorder holds 190 KB.
 const RECORDERS_MAX: usize = 64;
 /// Maximum number of brokers with separate statistics. Any further brokers share the last slot.
 pub(super) const BROKERS_MAX: usize = 128;
@@ -34,7 +34,7 @@ pub(super) struct IntervalStats {
     pub(super) requests: u64,
     /// Failed requests, by reason.
     pub(super) errors: BTreeMap<String, u64>,
-    /// Requests that the load generator itself sent late.
+    /// Number of requests that the load generator sent late because it was itself short of CPU.
     pub(super) late: u64,
     /// Latencies in microseconds.
     latency: Histogram<u64>,
@@ -42,12 +42,13 @@ pub(super) struct IntervalStats {
     in_flight: Vec<Duration>,
 }
 
-/// The requests that were in flight when the run ended, including those of normal age.
+/// All requests that were in flight when the run ended, however briefly they had been waiting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
 pub(super) struct InFlightAtEnd {
     pub(super) requests: u64,
     pub(super) oldest_us: u64,
-    /// Whether the oldest of them had waited longer than any recorded latency.
+    /// Whether the oldest of them had waited longer than any completed request, which suggests that the server had
+    /// stalled. The field's name is part of the JSON output.
     pub(super) is_unusual: bool,
 }
 
@@ -99,7 +100,8 @@ impl IntervalStats {
         self.add_errors(reason, 1);
     }
 
-    /// Limits the count of one-way messages to the number that the broker stored. The remaining requests become errors.
+    /// Limits the count of one-way messages to the number that the broker stored. The requests of the other messages
+    /// are counted as errors with the given `reason`.
     pub(super) fn limit_to_stored(&mut self, stored: u64, reason: &str) {
         let lost = self.messages.saturating_sub(stored);
         if lost > 0 {
@@ -195,11 +197,12 @@ impl IntervalStats {
     }
 }
 
-/// Several `IntervalStats` per broker, so that workers of different connections do not contend for one lock.
+/// The recorders of a run. Each broker has several, so that workers of different connections do not contend for one
+/// lock.
 #[derive(Debug)]
 pub(super) struct Recorders {
     brokers: usize,
-    /// The entries of one broker are contiguous.
+    /// The recorders. Those of one broker are adjacent.
     intervals: Vec<Mutex<IntervalStats>>,
 }
 
@@ -308,7 +311,9 @@ mod tests {
         assert_eq!((taken.len(), taken[BROKERS_MAX - 1].messages), (BROKERS_MAX, 2));
     }
 
-    /// A server that responds in 1 ms stalls for the last 2.7 of 6 seconds.
+    /// A server that responds in 1 ms stalls for the last 2.7 of 6 seconds. `check` takes whether the rate is fixed,
+    /// the number of requests in flight at the end, the requests that were due but not sent, and the expected p99 in
+    /// microseconds.
     #[test]
     fn a_stall_at_the_end_of_the_run_counts_as_latency() {
         let check = |is_open_loop, open: usize, overdue, expected: std::ops::Range<u64>| {

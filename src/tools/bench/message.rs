@@ -1,5 +1,6 @@
 //! Construction of send requests: random bodies, the properties that a Java client sets, and the `SEND_MESSAGE_V2`
-//! header.
+//! header. At a fixed rate, a request is "due" at its scheduled time, which may be earlier than the time when it is
+//! sent.
 
 use bytes::{Bytes, BytesMut};
 

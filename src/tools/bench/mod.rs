@@ -10,6 +10,9 @@
 //!                                        env::Usage of the server processes
 //! ```
 //!
+//! A worker is a task that has one request in flight at a time. A recorder collects the counts and latencies of its
+//! workers.
+//!
 //! Invariants:
 //! - In an open loop (a fixed request rate), latency is measured from the time a request was due, however long it
 //!   waited for a free worker. This avoids coordinated omission. Delay caused by the generator itself while workers

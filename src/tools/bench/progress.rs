@@ -1,5 +1,8 @@
 //! Monitoring of a run: collects the workers' statistics every second, during the warm-up and then during the
 //! measurement.
+//!
+//! The servers are the processes given with `--server-pid`, and the generator is this process. An open loop sends at a
+//! fixed rate, and its overdue requests are those that were due but not yet sent.
 
 use std::time::Duration;
 
@@ -15,8 +18,9 @@ use super::steady_state::SteadyStateDetector;
 use crate::env::{Env, Usage};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Time limit for `--warmup steady`, after which the measurement starts anyway. A Java DLedger group on two cores needs
-/// a quarter of an hour for a million messages.
+/// Time limit for `--warmup steady`, which waits for at least a million messages and a stable CPU time per message.
+/// After this limit the measurement starts anyway. A Java DLedger group on two cores needs a quarter of an hour for a
+/// million messages.
 const STEADY_WARMUP_MAX: Duration = Duration::from_secs(1_800);
 
 /// The data collected during the measurement.

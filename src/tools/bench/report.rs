@@ -1,4 +1,6 @@
-//! The result of a run, rendered as a text table or as JSON.
+//! The result of a run, rendered as a text table or as JSON. The names of serialized fields are the JSON keys.
+//! `is_unusual` means that a request still in flight at the end had waited longer than any completed one, which
+//! suggests a stalled server.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -68,7 +70,7 @@ pub(super) struct Totals {
     /// For sends, the time from when a request was due or sent to its response. Requests in flight at the end count
     /// with their age. For consumed messages, the time from the born timestamp (millisecond resolution) to arrival.
     pub(super) latency: Option<Percentiles>,
-    /// Sends that had no response when the measurement ended.
+    /// The sends that were still in flight (had no response) when the measurement ended.
     pub(super) open_at_end: InFlightAtEnd,
 }
 

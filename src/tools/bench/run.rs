@@ -1,4 +1,5 @@
-//! Execution of one benchmark run, from its options to its report.
+//! Execution of one benchmark run, from its options to its report. The targets are the queues under load, and a worker
+//! is a task that has one request in flight at a time.
 
 use std::io::{self, Write};
 use std::path::Path;

@@ -40,8 +40,8 @@ impl Schedule {
         Schedule { rate: requests_per_second, broker_slot: (broker as u64, brokers as u64), next: AtomicU64::new(0) }
     }
 
-    /// Returns the number of the next request and its due time since the start. In a closed loop the time is `None`,
-    /// and the request is sent immediately.
+    /// Takes the next request from the schedule, and returns its number and its due time since the start. In a closed
+    /// loop the time is `None`, and the request is sent immediately.
     pub(super) fn take(&self) -> (u64, Option<Duration>) {
         let request_number = self.request_number(self.next.fetch_add(1, Ordering::Relaxed));
         (request_number, self.rate.map(|rate| due(request_number, rate)))

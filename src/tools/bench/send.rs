@@ -1,4 +1,7 @@
 //! Producer workers: each sends to one broker and has one request in flight.
+//!
+//! With `--rate`, the load is an open loop: each request is due at a fixed time, and its latency is measured from then.
+//! A request is overdue if it is due but all workers are still waiting for responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,10 +32,10 @@ const BACK_OFF: Duration = Duration::from_millis(1);
 struct Worker {
     context: Arc<SendContext>,
     client: Client,
-    /// The broker index and the connection index.
+    /// The broker index and the connection index, which select this worker's statistics in `recorders`.
     recorder_key: (usize, usize),
     /// The time from which the latency of the request in flight is measured, in microseconds since the start of the
-    /// load. One is added, so that zero can mean that no request is in flight.
+    /// load. The stored value is that time plus 1, so that 0 can mean that no request is in flight.
     in_flight_since: AtomicU64,
 }
 
@@ -117,8 +120,8 @@ impl SendContext {
 
     fn overdue(&self) -> Vec<Option<Overdue>> {
         let now = self.elapsed();
-        // Overdue requests are not reported for one-way loads, or for loads limited by message count, where it is
-        // unknown which would have been due.
+        // Overdue requests are not reported for one-way loads. They are not reported for loads limited by message count
+        // either, because some of those requests might never have been sent.
         let is_known = !self.oneway && self.requests_max.is_none();
         let overdue_of = |broker: &BrokerSchedule| broker.schedule.overdue(now).filter(|_| is_known);
         self.brokers.iter().map(overdue_of).collect()

@@ -20,7 +20,7 @@ struct Process {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ResourceUsage {
     pub(super) usage: Usage,
-    /// Memory with shared pages counted once; `None` if the kernel does not report it.
+    /// Memory with shared pages counted once (PSS, the proportional set size); `None` if the kernel does not report it.
     pub(super) pss_bytes: Option<u64>,
     /// IDs of the processes that have exited.
     pub(super) ended: Vec<u32>,

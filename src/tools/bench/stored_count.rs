@@ -15,7 +15,7 @@ use crate::protocol::headers::offset::{MaxOffsetRequest, OffsetResponse};
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The number of messages in the target queues of each broker before the load.
+/// The target queues of each broker, and the sum of their max offsets before the load.
 pub(super) struct StoredCount {
     brokers: Vec<Vec<TargetQueue>>,
     before: Vec<u64>,
@@ -51,7 +51,7 @@ impl StoredCount {
     }
 }
 
-/// Polls the total message count until it reaches `expected` or stops changing, and returns it.
+/// Polls the sum of the queues' max offsets until it reaches `expected` or stops changing, and returns it.
 async fn wait_until_settled(cluster: &Cluster, targets: &[TargetQueue], expected: u64) -> Result<u64, Error> {
     let (mut last, mut unchanged) = (total_messages(cluster, targets).await?, Duration::ZERO);
     while last < expected && unchanged < SETTLE_TIME {

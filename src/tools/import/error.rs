@@ -1,5 +1,6 @@
 //! Errors that prevent or abort an import. A source is the directory of a DLedger member, and the target is the new
-//! store, which is built in a staging directory. An ordinary commit log is one that was written without DLedger.
+//! store, which is built in a staging directory. An ordinary commit log is one that was written without DLedger. A torn
+//! tail is an incomplete last entry left by a crash.
 
 use std::path::{Path, PathBuf};
 
@@ -156,7 +157,7 @@ pub enum ImportError {
         /// A description of the corruption.
         reason: String,
     },
-    /// A record failed validation at its new position.
+    /// A record failed validation after it was rewritten for its position in the new log.
     #[error(
         "the message at position {at} cannot be converted to an ordinary record: {reason}; this is a bug in the \
          importer, please report it"

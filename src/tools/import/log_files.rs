@@ -1,4 +1,5 @@
-//! Read-only access to a log that consists of contiguous files of equal size.
+//! Read-only access to a log that consists of contiguous files of equal size. Each file is named after its base, the
+//! log offset of its first byte.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -127,7 +128,8 @@ impl Reader<'_> {
         self.bytes.clone()
     }
 
-    /// Buffers at least `needed` bytes. Returns false if fewer remain in the current file.
+    /// Refills the buffer with at least `needed` bytes from the current position. Returns false if fewer remain in the
+    /// current file.
     pub(super) fn fill(&mut self, needed: usize) -> Result<bool, Error> {
         let remaining = self.remaining();
         if needed > remaining {

@@ -30,7 +30,8 @@ const PHYSICAL_OFFSET_AT: usize = 28;
 /// The new position of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Relocation {
-    /// If the record starts a new file, the position of the blank marker that ends the previous file.
+    /// If the record starts a new file, the position of the blank marker (RocketMQ's end-of-file record) that ends the
+    /// previous file.
     pub(super) blank: Option<PhysicalOffset>,
     pub(super) at: PhysicalOffset,
 }
@@ -112,8 +113,8 @@ impl Relocator {
         }
     }
 
-    /// Returns the new offset of an ended transaction's half message. If it was not found, returns 0, which means no
-    /// half message.
+    /// Removes an ended transaction's half message from the tracked ones, and returns its new offset. If it was not
+    /// found, returns 0, which means no half message.
     fn take_half_offset(&mut self, old: PhysicalOffset) -> PhysicalOffset {
         if old < self.unmoved_below {
             return old;

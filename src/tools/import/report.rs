@@ -1,4 +1,7 @@
 //! Formatting of the import's output for the operator. This module does no I/O.
+//!
+//! A member is one broker of the DLedger group. Its `Candidate` holds what decides which member is imported: its last
+//! log entry and its votes. `ScanEnd` is the position at which reading a log stopped.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -8,7 +11,7 @@ use super::selection::Candidate;
 use super::stats::ImportStats;
 use crate::protocol::ids::PhysicalOffset;
 
-/// One line of the members' table.
+/// One line of the members' table. `root` is the member's store directory, and `term` is its current term.
 pub(super) struct MemberLine<'a> {
     pub(super) root: &'a Path,
     pub(super) candidate: Candidate,

@@ -1,6 +1,9 @@
 //! The steps of an import: choose a source (the directory of one DLedger member), validate it, copy it and verify the
 //! result. A source may also have an ordinary commit log, written before the broker switched to DLedger, which precedes
 //! its DLedger log.
+//!
+//! The target is the new store. A `ScanEnd` is the position at which reading a log found no further valid entry. To
+//! relocate a record is to rewrite it for its offset in the new log, which has no DLedger entry headers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -149,7 +152,8 @@ impl Import<'_> {
         Ok(settings)
     }
 
-    /// Returns whether `--cut-damaged` discards entries that follow `end`.
+    /// Returns whether `--cut-damaged` discards entries that follow `end`. That option imports only the entries before
+    /// the first corrupt one.
     fn discards_entries_after(&self, end: &ScanEnd) -> Result<bool, ImportError> {
         Ok(self.arguments.cut_damaged
             && !self.source.stopped_at(end)
@@ -157,6 +161,7 @@ impl Import<'_> {
     }
 
     /// Fails if entries follow `end`, because the scan then stopped at corruption rather than at the end of the log.
+    /// They are tolerated with `--cut-damaged`, and when a graceful shutdown recorded `end` as the end of the log.
     fn check_end(&self, end: &ScanEnd) -> Result<(), ImportError> {
         if self.arguments.cut_damaged || self.source.stopped_at(end) {
             return Ok(());

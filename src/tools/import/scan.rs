@@ -1,4 +1,5 @@
-//! Scanning of DLedger data files, and telling the real end of the log from corruption.
+//! Sequential reading of DLedger data files, and distinguishing the real end of the log from corruption. A torn entry
+//! (a torn tail) is an incomplete last entry left by a crash. A blank is the marker that ends a file.
 
 use super::error::ImportError;
 use super::log_files::LogFiles;
@@ -80,7 +81,8 @@ pub(super) fn find_entry_after(files: &LogFiles, end: &ScanEnd) -> Result<Option
             }
             let is_later_entry = |at: &usize| {
                 let bytes = &bytes[*at..];
-                // This cheap test of the magic number rejects nearly all positions.
+                // An entry starts with a small nonzero magic number in four big-endian bytes. Testing for that is cheap
+                // and rejects nearly all positions.
                 bytes[..3] == [0; 3] && bytes[3] != 0 && {
                     let position = reader.position() + i64::try_from(*at).unwrap_or(0);
                     dledger_entry::looks_like_later_entry(bytes, position, end.last)

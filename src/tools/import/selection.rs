@@ -12,7 +12,8 @@ pub(super) struct Candidate {
     /// Number of given members whose last vote was for this member. A leader has the votes of a majority of the whole
     /// group.
     pub(super) votes: usize,
-    /// The member's current term if it voted for itself in that term, which a losing candidate also does.
+    /// The member's current term if it voted for itself in that term. The leader did so, but a candidate that lost the
+    /// election did too.
     pub(super) self_vote_term: Option<i64>,
     /// The committed index, or -1 if unknown.
     pub(super) committed: i64,

@@ -61,7 +61,8 @@ pub(super) fn settings(
     Ok(Settings { lines, broker, warnings })
 }
 
-/// Returns the size of the source's consume queue files, or `None` if it has none.
+/// Returns the size of the source's consume queue files, or `None` if it has none. The size of a valid file is a
+/// multiple of 20 bytes, the size of one entry.
 fn queue_file_bytes(disk: &dyn Disk, root: &Path) -> Result<Option<u64>, ImportError> {
     let queues = root.join("consumequeue");
     let subdirs = |dir: &PathBuf| -> Result<Vec<PathBuf>, ImportError> {

@@ -20,7 +20,8 @@ use super::scan::{self, ScanEnd};
 use super::selection::Candidate;
 use crate::env::{Disk, LockGuard};
 
-/// A value of `--from`.
+/// A parsed value of `--from`: a member's store directory, and optionally other locations of its DLedger data files and
+/// its ordinary commit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SourceLocation {
     pub(super) root: PathBuf,

@@ -15,7 +15,7 @@ pub(super) struct ImportStats {
     pub(super) messages: u64,
     /// Total size of the message records.
     pub(super) bytes: u64,
-    /// Entries that carry no message.
+    /// Number of DLedger-internal entries, which carry no message and are not imported.
     pub(super) skipped: u64,
     /// Number of queue offsets that are missing within queues.
     pub(super) missing_offsets: u64,

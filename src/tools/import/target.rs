@@ -1,5 +1,5 @@
-//! Creation of the new store. It is built in `<to>.importing` and renamed once it is durable, so a store with the final
-//! name is always complete.
+//! Creation of the new store. It is built in the staging directory `<to>.importing`, where `<to>` is the value of
+//! `--to`. The directory is renamed once it is durable, so a store with the final name is always complete.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -148,7 +148,8 @@ impl Target {
     }
 }
 
-/// Shuts the store down gracefully: fsyncs all data, writes the checkpoint and removes the `abort` file.
+/// Shuts the store down gracefully: fsyncs all data, writes the checkpoint and removes the `abort` file. The store
+/// hands out its disk work as jobs, which are run here on the calling thread.
 fn shut_down(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportError> {
     let mut events = Vec::new();
     store.drain();
@@ -192,7 +193,8 @@ impl CommitLogWriter {
         self.at.0.rem_euclid(self.segment_bytes)
     }
 
-    /// Returns the buffer to append records to. The caller must not append beyond the end of the current file.
+    /// Returns the buffer to append records to, after writing it out if it is full. The caller must not append beyond
+    /// the end of the current file.
     pub(super) fn buffer(&mut self) -> Result<&mut BytesMut, Error> {
         if self.buffer.len() >= WRITE_BYTES {
             self.write()?;
@@ -216,7 +218,8 @@ impl CommitLogWriter {
         Ok(())
     }
 
-    /// Ends the current file with a blank marker and fsyncs it. Later records go to the next file.
+    /// Ends the current file with a blank marker (RocketMQ's end-of-file record) and fsyncs it. Later records go to the
+    /// next file.
     pub(super) fn end_file(&mut self) -> Result<(), Error> {
         self.write()?;
         let (path, left) = (self.path(), self.segment_bytes - self.file_offset());

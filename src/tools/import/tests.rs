@@ -282,7 +282,8 @@ fn a_torn_tail_is_skipped() {
 
 #[test]
 fn corruption_before_later_entries_fails_unless_truncation_is_requested() {
-    // Corrupt the newest file, then an earlier file. The last case simulates a page that never reached the disk.
+    // Corrupt the newest file, then an earlier file. The last case simulates a page that never reached the disk. Each
+    // case gives the entry, the offset within it, the bytes to write there, and whether they form a hole of zeros.
     for (entry, at, with, hole) in [(9, 48 + 90, &b"?"[..], false), (5, 48 + 90, b"?", false), (1, 0, &[0; 40], true)] {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");

@@ -22,7 +22,7 @@ use crate::broker::requests::Outcome;
 
 impl Core {
     /// Handles UPDATE_BROKER_CONFIG, applying either all keys of the request or none. Keys that came from the broker's
-    /// own properties file are written back to that file before the response is sent.
+    /// own properties file are written back to that file before the response to request `to` is sent.
     pub(crate) fn update_config(
         &mut self,
         now: Millis,

@@ -1,7 +1,10 @@
 //! Manual cleanup requests (Java: `AdminBrokerProcessor`).
 //!
 //! The response is sent as soon as the cleanup is scheduled. The files are deleted in the background, as for a deleted
-//! topic. `Turn` is the context that all handlers share: time, configuration, role and a read-only view of the store.
+//! topic.
+//!
+//! The handlers take `turn`, the context that all handlers share (time, configuration, role and a read-only view of the
+//! store), and `catalogue`, the broker's topic and group tables.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! QUERY_CONSUME_QUEUE (321), which returns raw consume queue entries.
+//! QUERY_CONSUME_QUEUE (321), which returns raw consume queue entries (called units in some names, after Java's
+//! `CqUnit`).
+//!
+//! The handler builds a `Query`, which a reader task then runs against the store. `catalogue` holds the topic and group
+//! tables, and `turn` is the context that all handlers share.
 
 use super::query_message::Query;
 use crate::broker::clients::Clients;

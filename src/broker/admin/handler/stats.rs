@@ -2,6 +2,9 @@
 //!
 //! Each request has two steps. Its handler fills in the values that the broker has in memory. A reader task then runs
 //! the [`StatsQuery`], which reads the store times of messages from the commit log.
+//!
+//! `catalogue` holds the topic and group tables, `consumption` the consumer offsets, and `turn` the context that all
+//! handlers share: time, configuration and a view of the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 

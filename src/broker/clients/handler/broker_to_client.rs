@@ -57,9 +57,9 @@ impl Core {
         let header = ResetOffsetRequest::decode(&command.ext)?;
         let (topic, config) = self.metadata.topic(header.topic)?;
         let (group, _) = self.metadata.group(header.group)?;
-        // A newly elected master loads its POP state (`leases`, the in-flight messages) only when all messages that
-        // earlier masters acknowledged are in its consume queues. Before that, a reset to the end of a queue would fail
-        // to skip those messages.
+        // A newly elected master loads its POP state (`leases`, the records of in-flight messages) only when all
+        // messages that earlier masters acknowledged are in its consume queues. Before that, a reset to the end of a
+        // queue would fail to skip those messages.
         if self.ha.may_lag(&self.turn) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }

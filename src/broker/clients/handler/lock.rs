@@ -2,7 +2,8 @@
 //!
 //! A lock is granted by this broker alone or, with `lockInStrictMode`, by a majority of its broker group: each broker
 //! votes by granting or refusing the lock. A `to: RequestId` parameter is the client's request, which waits for the
-//! response.
+//! response. `leadership` is the broker's replication state, which knows the other brokers of the group, and `turn`
+//! holds the time and the configuration.
 
 use std::collections::BTreeSet;
 

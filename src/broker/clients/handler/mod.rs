@@ -1,6 +1,9 @@
 //! Client management requests: heartbeats, unregistration, filter validation and consumer lists. This module also
 //! notifies consumers when their group changes.
 //!
+//! `catalogue` holds the topic and group tables, and `turn` is the context that all handlers share: time, configuration
+//! and role.
+//!
 //! Java: `ClientManageProcessor`, `ConsumerManageProcessor`, `DefaultConsumerIdsChangeListener`.
 
 pub(crate) mod broker_to_client;
@@ -55,8 +58,9 @@ pub(crate) fn heartbeat(
     Ok(response)
 }
 
-/// Registers the client in one consumer group of its heartbeat. Returns whether the heartbeat's fingerprint differs
-/// from the group's previous one, which means that the subscriptions have changed.
+/// Registers the client in one consumer group of its heartbeat, and creates the group's retry topic if necessary.
+/// Returns whether the heartbeat's fingerprint (the client's hash of its heartbeat data) differs from the group's
+/// previous one, which means that the subscriptions have changed.
 fn register_consumer(
     catalogue: &mut Catalogue,
     clients: &mut Clients,

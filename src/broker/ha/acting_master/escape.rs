@@ -1,4 +1,5 @@
-//! Escaped messages: messages that a slave must not store itself and forwards to another master (Java: `EscapeBridge`).
+//! Escaped messages: messages that a slave must not store itself and forwards to the master of another broker group
+//! (Java: `EscapeBridge`).
 
 use crate::env::mailbox::oneshot;
 use crate::store::NewMessage;

@@ -85,7 +85,7 @@ impl KnownSlaves {
         self.current.source = Some(source);
     }
 
-    /// Returns the file content to write now, if it has changed. At most one write runs at a time.
+    /// Starts a write if the content has changed, and returns the text to write. At most one write runs at a time.
     pub(in crate::broker) fn take_unsaved(&mut self, now: Moment) -> Option<String> {
         self.file.begin_write(now, &self.current).then(|| self.current.to_file())
     }

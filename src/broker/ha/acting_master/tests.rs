@@ -1,4 +1,8 @@
 //! Tests of a broker in a master-slave group. Each test feeds events to the broker and checks the resulting actions.
+//!
+//! A starting broker is pre-online until it has synchronized with the other members. To "escape" a message is to
+//! forward it to the master of another group. Bare response codes are 0 (SUCCESS), 1 (SYSTEM_ERROR) and 14
+//! (SERVICE_NOT_AVAILABLE). The lists of request codes use the values in `protocol::codes`.
 
 use std::sync::Arc;
 
@@ -436,6 +440,9 @@ fn a_master_is_not_ready_while_another_replica_may_have_more_log() {
             );
         }
     };
+    // Each pair is a step and whether the master must report divergence (not ready) after it. `Handshake` has the
+    // slave's id and the end of its log, and `Follows` means that the slave starts to replicate.
+    //
     // The master is alone at first. A slave that appears later also started later, so it cannot have an older log.
     check(&[(Members(&[0]), false), (Members(&[0, 1]), false), (Handshake(1, 0), false), (Follows(1), false)]);
     // The reported slaves connect with empty logs, or are no longer reported.

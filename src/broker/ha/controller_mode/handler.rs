@@ -1,8 +1,10 @@
 //! Connects a [`Replica`], the state machine of Controller mode, to the broker. Passes the broker's state to the
 //! replica, and turns the replica's effects (the operations that it requests) into broker actions.
 //!
-//! A `Term` is a master epoch here. The confirm offset is the offset up to which consumers may read the log. A greeting
-//! is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO.
+//! `Core` is the state of the whole broker, `Leadership` is its HA state in any role, and `Turn` is the context of the
+//! current batch of events. A `Term` is a master epoch here. The confirm offset is the offset up to which consumers may
+//! read the log. A greeting is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO. The
+//! lease is the period in which the Controller elects no other master. A revision is a metadata table's change count.
 
 use smallvec::SmallVec;
 
@@ -63,7 +65,8 @@ impl Core {
                     content,
                 });
             }
-            // A slave that confirms the new version has fetched every metadata table since the handover began.
+            // Bumping the version makes the slaves fetch again. A slave that confirms the new version has fetched every
+            // metadata table since the handover began.
             Effect::FinalMetadataSync => self.metadata.topics.bump_version(now),
             Effect::FlushLog => actions.push(Action::FlushLog),
             Effect::Follow => {

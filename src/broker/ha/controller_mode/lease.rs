@@ -22,7 +22,8 @@ const SAFE_DURATION_PERCENT: i64 = 90;
 #[derive(Debug, Default)]
 pub(super) struct MasterLease {
     expires_at: Moment,
-    /// Whether `enableElectUncleanMaster` is set. Any replica can then be elected, so promises guarantee nothing.
+    /// Whether `enableElectUncleanMaster` is set. A replica outside the SyncStateSet can then be elected, so promises
+    /// guarantee nothing.
     elects_unclean: bool,
     promises: BTreeMap<BrokerId, Moment>,
     last_request_at: Option<Moment>,

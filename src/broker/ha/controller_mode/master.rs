@@ -1,7 +1,11 @@
-//! The state of a replica from its election as master until it steps down.
+//! The state of a replica in Controller mode from its election as master until it steps down.
 //!
-//! The master accepts messages only under a lease from the Controller, or while its slaves have promised not to become
-//! master (`lease.rs`). In a handover, it stops accepting messages and lets its slaves catch up before it resigns.
+//! The master accepts messages only under a lease from the Controller (a period in which it elects no other master), or
+//! while its slaves have promised not to become master (`lease.rs`). In a handover, it stops accepting messages and
+//! lets its slaves catch up before it resigns.
+//!
+//! A `Term` is a master epoch. An assignment is the Controller's current choice of master and SyncStateSet. Methods
+//! push the operations that the broker must perform onto `effects`.
 
 use std::collections::BTreeMap;
 

@@ -54,8 +54,8 @@ pub type ReplicaIds = SmallVec<[BrokerId; 4]>;
 /// Identifies a request to a Controller or another replica, so that its response can be handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaCall {
-    /// A heartbeat: the index of the Controller, the send time, and whether that Controller has been silent for longer
-    /// than the heartbeat timeout.
+    /// A heartbeat: the index of the Controller in the session's address list, the send time, and whether that
+    /// Controller has been silent for longer than the heartbeat timeout.
     Heartbeat(usize, Moment, bool),
     /// A request to a Controller for registration or election: the request code, the index of the Controller, and the
     /// send time.

@@ -8,6 +8,9 @@
 //!   SyncStateSet and a lease: a period in which it will elect no other master.
 //! - With a Java Controller, the replica queries the master after each heartbeat (1004), and requests an election if
 //!   there is none (1002).
+//!
+//! A `Term` is a master epoch. Methods push the requests to send and the files to save onto `effects`. `elects_unclean`
+//! is the Controller's `enableElectUncleanMaster`.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! A master's SyncStateSet: which slaves belong in it, and the confirm offset, up to which all of them have the log.
 //!
 //! The master computes the desired set and proposes it to the Controller. The agreed set is the one that the Controller
-//! has accepted.
+//! has accepted. The set has its own epoch, which is separate from the master epoch. A link is a slave's replication
+//! connection.
 //!
 //! - Adding a slave: once the slave keeps up, sends start to wait for it. It is proposed when it has everything up to
 //!   the confirm offset.
@@ -74,7 +75,7 @@ pub(super) struct SyncStateTracker {
     next_expansion_at: Moment,
     alive: Option<ReplicaIds>,
     slaves: BTreeMap<BrokerId, SlaveProgress>,
-    /// The end of the log and the time when the epoch was opened.
+    /// The end of the log and the time when the master epoch was opened.
     opened: (PhysicalOffset, Moment),
     /// The end of the log and the time at the last call of `update`.
     last_update: (PhysicalOffset, Moment),
@@ -86,7 +87,7 @@ impl SyncStateTracker {
         SyncStateTracker { own_id, max_lag_millis, min_in_sync, epoch: -1, ..SyncStateTracker::default() }
     }
 
-    /// Opens the epoch, after which slaves may connect. An earlier master may have acknowledged anything before
+    /// Opens the master epoch, after which slaves may connect. An earlier master may have acknowledged anything before
     /// `start`.
     pub fn open_epoch(&mut self, now: Moment, start: PhysicalOffset) {
         (self.opened, self.last_update) = ((start, now), (start, now));

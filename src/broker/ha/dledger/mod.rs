@@ -44,7 +44,8 @@ pub use state_file::{BootMarker, discard_log_if_pending, is_log_discard_pending,
 /// in the topic table, and Java opens a store that contains it like any other.
 pub const MARKER_TOPIC: &str = topic_name::DLEDGER_EPOCH;
 
-/// The most messages that may wait to be committed (Java: `LEADER_PENDING_FULL`).
+/// The most messages that may wait to be committed. Beyond it, sends are rejected as busy (Java:
+/// `LEADER_PENDING_FULL`).
 pub(crate) const PENDING_MAX: usize = 10_000;
 
 /// The state of a member whose broker is shutting down.

@@ -22,8 +22,8 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// flushed.
 const SYNC_FLUSH_MARKER: &[u8] = b"synced";
 
-/// Detects whether a member lost unflushed data. The file `raftLife` holds the id of the boot in which its previous
-/// incarnation started.
+/// Detects whether a member lost unflushed data. The marker is the file `raftLife`, which holds the id of the boot in
+/// which the member's previous incarnation started.
 #[derive(Debug)]
 pub struct BootMarker {
     path: PathBuf,

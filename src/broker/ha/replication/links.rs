@@ -16,7 +16,7 @@ pub struct ReplicationLinks {
     pub disconnected: BTreeMap<Replica, PhysicalOffset>,
     /// The traffic statistics of each follower's link.
     pub traffic: BTreeMap<SessionId, Arc<Traffic>>,
-    /// The leader from which this broker currently replicates.
+    /// The address of the leader from which this broker currently replicates.
     pub following: Option<String>,
     /// When the leader last sent something or the link was last established.
     pub last_contact: Millis,

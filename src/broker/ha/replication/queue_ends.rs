@@ -53,7 +53,7 @@ enum FetchStage {
     /// All queue ends at once, which only an mqcontainer broker supports.
     #[default]
     All,
-    /// The dispatched commit log offset of a Java master.
+    /// The dispatched commit log offset of a Java master, which is recorded as the `position` of the queue ends.
     Position,
     /// The topics of a Java master.
     Topics { position: i64 },

@@ -64,7 +64,8 @@ pub enum Fetched {
     ConsumerOffsets(Box<ConsumerOffsets>),
     /// The content of the master's `delayOffset.json`.
     DelayOffsets(Vec<u8>),
-    /// The message request modes (pull or POP) of the consumer groups.
+    /// The message request modes (pull or POP) of the consumer groups. They have no `Table` variant, because `task.rs`
+    /// polls them every three seconds, independently of this schedule.
     RequestModes(crate::protocol::body::assignment::MessageRequestModeTable),
 }
 
@@ -137,7 +138,8 @@ impl SyncPlan {
         self.watch.due().is_some_and(|due| due <= now).then(|| self.watch.request())
     }
 
-    /// Handles the response to a watch request, or `None` if it failed.
+    /// Handles the response to a watch request, or `None` if it failed. If the master reports that it is handing over
+    /// its role, all tables are due at once, because this is the last chance to fetch them.
     pub(super) fn on_watch_response(&mut self, now: Duration, response: Option<Command>) {
         let was_active = self.watch.is_active();
         if response
@@ -165,8 +167,8 @@ impl SyncPlan {
         }
     }
 
-    /// Makes the offset tables due at once, because the slave discarded the offsets that it fetched while it was the
-    /// acting master.
+    /// Makes the offset tables due at once. While it acted as master, the slave discarded the offsets that it fetched,
+    /// so it must fetch them again.
     pub(super) fn on_stopped_acting(&mut self, now: Duration) {
         for table in [Table::ConsumerOffsets, Table::DelayOffsets] {
             if let Some(progress) = self.progress.get_mut(&table) {

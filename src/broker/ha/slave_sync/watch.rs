@@ -35,7 +35,8 @@ pub(super) struct TableWatch {
     own_id: BrokerId,
     incarnation: Millis,
     reported: TableRevisions,
-    /// The revisions of the fetched topics and groups. The master treats them as confirmed by this slave.
+    /// The revisions of the fetched topics and groups, or -1 if the table must be fetched again. The master treats them
+    /// as confirmed by this slave.
     fetched: TableRevisions,
     /// Whether the last watch request succeeded.
     is_active: bool,

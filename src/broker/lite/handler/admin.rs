@@ -1,4 +1,8 @@
 //! Admin operations on lite topics: deleting a topic or group, and resetting or cloning offsets.
+//!
+//! The *journal* is an internal topic that records deletions and evictions (a client losing a lite topic to another
+//! client). A *lease* records a delivered batch that is not fully acknowledged. *Inherited* receipt handles are those
+//! issued before the last restart or failover.
 
 use std::sync::Arc;
 

@@ -37,7 +37,8 @@ use crate::store::{Appended, Arrival, LITE_QUEUE};
 /// The longest time for which a long poll is suspended.
 const POLL_MILLIS_MAX: i64 = 120_000;
 
-/// Returns the lite topic state, updated for the broker's current role, and the other broker state that it needs.
+/// Returns the lite topic state and the other broker state that it needs. If the broker has started or stopped serving
+/// consumers since the last call, the lite topic state is reset first.
 pub(super) fn lite_and_context<'a>(
     core: &'a mut Core,
     actions: &'a mut Vec<Action>,
@@ -151,9 +152,9 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
         return;
     }
     // A consumer offset that is higher than the offset of a new message is left over from an expired queue or from a
-    // commit log that was truncated, so it is moved back. The exception is a message of an earlier epoch that a new
-    // master dispatches late: groups may already have consumed it, so only offsets beyond the end of the queue are
-    // moved back.
+    // commit log that was truncated, so it is moved back. The exception is a message that an earlier master wrote and
+    // that this one dispatches late. Groups may already have consumed it, so in that case only offsets beyond the end
+    // of the queue are moved back.
     let epoch = core.ha.log.epoch_log.epochs().newest();
     let is_inherited = epoch.is_some_and(|epoch| arrival.physical < epoch.start);
     let limit =

@@ -29,7 +29,8 @@ fn batch_with_unacked_first_message_is_redelivered_without_later_messages() {
 }
 
 /// A way to end the delivery of `a0` to client `one`: (group attributes, action, client that receives the message
-/// next).
+/// next). The cases are, in order: the invisible time ends, an offset reset, an eviction, an eviction that resets the
+/// offset, expiry of the lite topic, deletion of the parent topic, and deletion of the group.
 type DeliveryEndCase = (&'static str, fn(&mut LiteFixture), &'static str);
 
 const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [

@@ -1,6 +1,7 @@
 //! Handlers of the consumer group admin requests (Java: `AdminBrokerProcessor`, `SubscriptionGroupManager`).
 //!
 //! A handler that changes a group returns a `GatedResponse`, which is held back until the change is durable.
+//! `Catalogue` holds the topic and group tables, and `Turn` is the context of the broker's current batch of requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -184,7 +184,8 @@ pub(crate) fn unreadable_error(dir: &Path, file: ConfigFile, error: &dyn std::fm
     StartError::File { dir: dir.display().to_string(), file: file.file_name(), reason: error.to_string() }
 }
 
-/// Rebuilds lost tables from the store as far as possible, and logs a warning for each lost file.
+/// Rebuilds lost tables from the store as far as possible, and logs a warning for each lost file. `catalogue` holds the
+/// topic and group tables, and `turn` provides the configuration and a read-only view of the store.
 pub(crate) fn restore_lost_tables(
     catalogue: &mut Catalogue,
     consumption: &mut Consumption,

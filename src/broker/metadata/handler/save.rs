@@ -25,7 +25,8 @@ impl Core {
             actions.push(Action::Persist { file, content });
         }
         // While retention re-appends delayed messages from expiring commit log files, save the delay offsets at once.
-        // After a crash, only the newest of those copies are recognized (`scheduled/delay/copies.rs`).
+        // Recovery after a crash recognizes only the newest re-appended copies (`scheduled/delay/copies.rs`), so the
+        // saved offsets must not fall far behind.
         let is_reappending = self.turn.view.expiring_before().is_some();
         let interval_millis = if is_reappending { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
         let due = self.schedule.delays.is_dirty()

@@ -28,7 +28,8 @@ pub(crate) fn message(turn: &Turn, topic: &str) -> Option<NewMessage> {
     Some(system_message(topic_name::TOPIC_TOMBSTONES, turn.time.wall, turn.store_host(), String::new(), body))
 }
 
-/// Returns the action that appends a tombstone. `to` is the delete request, if any, to respond to after the append.
+/// Registers a pending tombstone and returns the action that appends it. `request_id` is the delete request, if any, to
+/// respond to after the append.
 pub(crate) fn append(catalogue: &mut Catalogue, turn: &Turn, to: Option<RequestId>, topic: &str) -> Option<Action> {
     let messages = Append { messages: smallvec![message(turn, topic)?] };
     let topic: Arc<str> = topic.into();

@@ -1,7 +1,9 @@
 //! Handlers of the topic admin requests (Java: `AdminBrokerProcessor`, `TopicConfigManager`).
 //!
 //! A handler that changes a topic returns a `GatedResponse`, which is held back until the change is durable. A
-//! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`).
+//! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`). `Catalogue` holds the topic
+//! and group tables, and `Turn` is the context of the broker's current batch of requests. `ha.log.member` is set only
+//! on a member of a DLedger group, which appends its tombstones elsewhere.
 
 use std::sync::Arc;
 

@@ -81,7 +81,8 @@ impl KindCounts {
     }
 }
 
-/// Counters of one topic.
+/// Counters of one topic. `put_nums` counts messages and `put_size` bytes, as Java's `TOPIC_PUT_NUMS` and
+/// `TOPIC_PUT_SIZE` do.
 #[derive(Debug, Default)]
 pub struct TopicStats {
     pub(super) put_nums: WindowedCounter,
@@ -135,7 +136,8 @@ impl GroupTotals {
     }
 }
 
-/// Counters of one topic-group pair.
+/// Counters of one topic-group pair. `get_nums` counts delivered messages and `get_size` their bytes, as Java's
+/// `GROUP_GET_NUMS` and `GROUP_GET_SIZE` do.
 #[derive(Debug, Default)]
 pub struct GroupStats {
     pub(super) get_nums: WindowedCounter,

@@ -96,7 +96,7 @@ impl PutLatency {
         self.buckets.iter().sum()
     }
 
-    /// Returns an upper bound in milliseconds for the quantile `share` (0 to 1). In the last bucket, that is the
+    /// Returns an upper bound in milliseconds for the quantile `fraction` (0 to 1). In the last bucket, that is the
     /// longest put.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "the value is only displayed")]
@@ -204,8 +204,8 @@ impl Stats {
         self.put_latency_last_minute.as_ref().unwrap_or(&self.put_latency_minute)
     }
 
-    /// Counts one put of `messages` (at least one) with `bytes` in all; without a kind it is left out of the metrics by
-    /// message type.
+    /// Counts one put of `messages` messages (at least one) with a total size of `bytes`. If `kind` is `None`, the put
+    /// is left out of the metrics by message type.
     pub fn put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
         self.put.add(now, messages);
         self.put_bytes += bytes;
@@ -402,8 +402,8 @@ impl Stats {
         self.minute_window_sampled_at.map_or_else(Moment::default, |last| last.plus(MINUTE_WINDOW_SAMPLE_MILLIS))
     }
 
-    /// Takes the samples that are due. `day` is the number of the local day. `exists` reports whether a topic, or a
-    /// group's offsets in it, still exist.
+    /// Takes the samples that are due. `day` is the number of the local day. `exists(topic, None)` reports whether a
+    /// topic still exists, and `exists(topic, Some(pair))` whether the pair still has consumer offsets.
     pub fn run_maintenance(&mut self, now: Moment, day: i64, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         self.roll_day(day);
         let has_elapsed = |last: Option<Moment>, millis| last.is_none_or(|last| now.since(last) >= millis);

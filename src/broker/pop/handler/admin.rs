@@ -1,5 +1,10 @@
 //! Admin response handling. The response to a deletion or an offset reset is held until its effects on POP consumers
 //! are durable in the commit log.
+//!
+//! Each start of the POP service has its own id, and a response is valid only if the service that applied the operation
+//! is still running. The service's *journal* writes its checkpoints and acks to the revive topic. *Unlogged* consumer
+//! offsets are those that a DLedger leader has not appended to its log yet. A *tombstone* is the record of a topic's
+//! deletion.
 
 use super::goal;
 use super::respond_when;

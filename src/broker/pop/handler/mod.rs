@@ -3,7 +3,8 @@
 //!
 //! A *turn* is one batch of events processed by the broker's actor, and a *scan* is a store read that runs outside it.
 //! The service's `journal` collects the revive records and responses of a turn. Each start of the service is a new
-//! *run* with its own id.
+//! *run* with its own id, and the service is *loaded* once it has replayed the revive topic. A *lease* is the record of
+//! one in-flight message. Where a response waits for an end offset, 0 means that it need not wait.
 
 pub(crate) mod admin;
 pub mod assignment;

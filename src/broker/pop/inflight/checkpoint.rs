@@ -1,5 +1,5 @@
-//! The data types that describe in-flight POP messages. A *lease* is one message that was delivered and is not
-//! acknowledged yet. A *checkpoint* groups the leases that share an invisible time.
+//! The data types that describe in-flight POP messages. A *lease* is the record of one message that was delivered and
+//! is not acknowledged yet. A *checkpoint* groups the leases that share an invisible time.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! In-flight messages: popped and not yet acknowledged (Java: `PopCheckPoint`). This module does no I/O.
 //!
-//! A *lease* is one in-flight message. A *checkpoint* groups the leases that expire together. A *cursor* holds a
-//! group's leases in one queue and the next offset to pop.
+//! A *lease* is the record of one in-flight message. A *checkpoint* groups the leases that expire together. A *cursor*
+//! holds a group's leases in one queue and the next offset to pop.
 //!
 //! ```text
 //! Queue offsets:   0  1  2  3  4  5  6  7  8

@@ -32,7 +32,8 @@ pub struct CommitRound {
 #[derive(Debug, Default)]
 pub struct OffsetCommits {
     moved: BTreeSet<GroupQueue>,
-    /// The commit log offset of the oldest message that was copied since the last round began.
+    /// The commit log offset of the oldest message that was copied (to a retry topic, for example) since the last round
+    /// began.
     oldest_copied: Option<PhysicalOffset>,
     round: Option<CommitRound>,
     rounds_started: u64,
@@ -50,8 +51,9 @@ impl OffsetCommits {
         }
     }
 
-    /// Notes that the message at commit log offset `physical` was copied to a retry topic or to `POP_KEPT`. The
-    /// original is needed until the copy is durable.
+    /// Defers the cursor's offset commits until the next round has finished, and keeps retention from deleting the
+    /// commit log from `physical` on until then. This is needed, for example, after the message at that offset was
+    /// copied to a retry topic or to the internal topic `POP_KEPT`: the original is needed until the copy is durable.
     pub fn on_message_copied(&mut self, cursor: &mut Cursor, physical: PhysicalOffset) {
         cursor.durable_in_round = self.rounds_started + 1;
         self.oldest_copied = Some(self.oldest_copied.map_or(physical, |from| from.min(physical)));

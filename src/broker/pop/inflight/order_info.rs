@@ -1,5 +1,8 @@
 //! `consumerOrderInfo.json`, in which Java keeps ordered in-flight messages. mqcontainer keeps them in the commit log.
 //! It reads the file at startup and writes it at shutdown only so that a store can move to or from a Java broker.
+//!
+//! A *lease* is the record of one in-flight message. An ack is *deferred* if an earlier message of the queue is still
+//! unacknowledged.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +20,9 @@ struct OrderFile {
     table: BTreeMap<String, BTreeMap<String, OrderInfo>>,
 }
 
-/// The last ordered pop of a queue. The maps are keyed by queue offset.
+/// The last ordered pop of a queue. `attempt` is the pop's attempt id, and bit N of `acked_bits` is set if its Nth
+/// message is acknowledged. The maps are keyed by queue offset: `repeats` holds the redelivery counts, and `visible_at`
+/// the ends of the invisible times.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct OrderInfo {

@@ -1,5 +1,5 @@
 //! Checkpoints and acks as records of the revive topic (Java: `PopMessageProcessor.buildCkMsg`, `PopReviveService`). A
-//! *lease* is one in-flight message of a checkpoint.
+//! *lease* is the record of one in-flight message of a checkpoint.
 //!
 //! Java sends each record through a timer, so that it arrives when the invisible time ends. mqcontainer appends it to
 //! the topic at once. That halves the writes, and a broker that takes over knows which messages are in flight.
@@ -7,6 +7,9 @@
 //! Java can read these records too, but it revives in topic order and would be blocked by a checkpoint that is
 //! invisible for hours. Such a checkpoint therefore has a tag that Java ignores, and a *twin*: a copy in Java's format
 //! that is sent through a timer. Its acks have twins as well.
+//!
+//! `CheckpointExtras` holds the fields that only mqcontainer writes. Three of them have one value per lease: `copies`
+//! (the offset of a copy saved from retention), `repeats` (the redelivery count) and `since` (the delivery time).
 
 use std::borrow::Cow;
 use std::net::SocketAddr;

@@ -1,7 +1,8 @@
 //! The table of a broker's checkpoints, indexed by message, expiry time, position in the revive topic and attempt id.
 //!
-//! A *lease* is one in-flight message, and a *checkpoint* groups the leases that expire together. A lease is *pinned*
-//! if the committed offset must not pass it. *Commit rounds* are described in `offset_commit.rs`.
+//! A *lease* is the record of one in-flight message, and a *checkpoint* groups the leases that expire together. A lease
+//! is *pinned* if the committed offset must not pass it. A *commit round* commits consumer offsets once their
+//! checkpoints are durable (`offset_commit.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,8 @@ pub struct Cursor {
     /// The committed offset that POP last saw. A different value in the offset table means that something else, such as
     /// a reset, changed it.
     pub committed: Option<QueueOffset>,
-    /// The number of commit rounds that must have finished before the copies made of this queue's messages are durable.
+    /// The number of commit rounds that must have finished before the copies of this queue's messages, such as those in
+    /// a retry topic, are durable.
     pub(super) durable_in_round: u64,
     leases: BTreeMap<QueueOffset, CheckpointId>,
     pinned: BTreeSet<QueueOffset>,

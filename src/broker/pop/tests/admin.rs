@@ -1,7 +1,7 @@
 //! Tests of admin operations while messages are in flight or wait for their next attempt.
 //!
 //! Expected results list message bodies, and each apostrophe marks one earlier delivery: `a''` is the third delivery of
-//! `a`. A reset to time -1 skips to the end. The flag of `restart_keeping_offsets` says whether the saved consumer
+//! `a`. A reset to time -1 skips to the end. The flag of `restart_keeping_offsets_if` says whether the saved consumer
 //! offsets survive. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 
 use super::*;

@@ -155,14 +155,14 @@ fn wait(broker: &mut TestBroker, millis: i64) {
     (0..millis / 250).for_each(|_| broker.advance_millis(250));
 }
 
-/// Restarts the broker with only its commit log and metadata tables. If `has_offsets` is false, the consumer offsets
+/// Restarts the broker with only its commit log and metadata tables. If `keeps_offsets` is false, the consumer offsets
 /// are lost as if they had never been saved.
 fn restart_keeping_offsets(broker: &mut TestBroker, has_offsets: bool) {
     restart_without_turn(broker, has_offsets);
     broker.advance_millis(1);
 }
 
-/// Restarts the broker like `restart_keeping_offsets`, but does not let it process its first batch of events (turn).
+/// Restarts the broker like `restart_keeping_offsets_if`, but does not let it process its first batch of events (turn).
 fn restart_without_turn(broker: &mut TestBroker, has_offsets: bool) {
     let core = &broker.machine.core;
     let loaded = LoadedMetadata {

@@ -121,7 +121,9 @@ fn a_flush_timeout_does_not_count_as_a_delivery_attempt() {
     assert_eq!(poll_result(test_broker, waiting).as_deref(), Some("a"));
 }
 
-/// A checkpoint record as written by Java 5.5.0, with only the names and times changed.
+/// A checkpoint record as written by Java 5.5.0, with only the names and times changed. It covers offsets 0 to 2 of
+/// queue 0. The receipt handles below list the start offset, pop time, invisible time, revive queue, retry flag, broker
+/// name, queue id and queue offset.
 const JAVA_CHECKPOINT: &str = r#"{"bm":0,"bn":"b","c":"g","d":[0,1,2],"it":10000,"n":3,"pt":1699999999000,"q":0,"reviveTime":1700000009000,"ro":0,"so":0,"sp":false,"t":"t"}"#;
 
 #[test]

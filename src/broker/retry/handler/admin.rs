@@ -91,8 +91,9 @@ impl<'a> RetryTopics<'a> {
         }
     }
 
-    /// Returns a group's actual position in a queue, which its committed offset may lag behind. Returns `None` until
-    /// POP has replayed the revive topic.
+    /// Returns a group's actual position in a queue, which its committed offset may lag behind. It comes from the POP
+    /// cursor (the group's POP position in the queue) if that is current, and otherwise from the group's pulls. Returns
+    /// `None` until POP has replayed the revive topic.
     fn consumer_offset(&self, topic_group: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
         let cursor = self.pop.leases()?.cursor(&GroupQueue { topic_group: topic_group.clone(), id });
         match cursor.filter(|cursor| cursor.committed == self.offsets.committed(topic_group, id)) {

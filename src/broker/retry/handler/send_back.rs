@@ -3,8 +3,9 @@
 //! `AbstractSendMessageProcessor.consumerSendMsgBack`).
 //!
 //! As in Java, the response is sent as soon as the message is in the commit log. A client that got a flush or slave
-//! timeout, or no response in time, would send the message back again and receive it twice. Only a DLedger group waits
-//! for replication, because it could still lose the message.
+//! timeout, or no response in time, would send the message back again and receive it twice. Only DLedger and Controller
+//! mode wait for replication, because a failover could still lose the message. A slave stores nothing itself: the
+//! message "escapes", that is, it is forwarded to another master.
 //!
 //! A broker that is being drained (its write permission was removed) rejects retries, which clients then send to
 //! another broker. It does store dead letters: an ordered consumer cannot advance past a message until its dead letter
@@ -194,8 +195,8 @@ pub(in crate::broker) fn on_send_back_record(
         ));
         return Ok(());
     }
-    // A DLedger group waits for replication: the consumer's offset passes the message next, and may reach the next
-    // master before this copy does.
+    // In DLedger and Controller mode, wait for replication: the consumer's offset passes the message next, and may
+    // reach the next master before this copy does. `replica()` is set only in Controller mode.
     let goal = leadership.required_durability(turn, leadership.replica().is_some())?;
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability: goal };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });

@@ -17,7 +17,8 @@ use crate::remoting::Client;
 const ROUTE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ActorHost {
-    /// Fetches the topic's current route and responds with the queues assigned to the client.
+    /// Fetches the topic's current route and responds to request `to` with the queues assigned to the client. The
+    /// request's slot is the handle through which its response is sent.
     pub(super) fn query_assignment(&mut self, to: RequestId, assignment: ClientAssignment) {
         let Some(slot) = self.slots.remove(&to) else { return };
         let (client, servers) = (self.resources.client.clone(), (self.resources.name_servers)());

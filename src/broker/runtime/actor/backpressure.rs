@@ -1,10 +1,10 @@
 //! Backpressure for POP responses. Their messages count against the `outbound_bytes` limit from before the read until
 //! they are written to the socket.
 //!
-//! Before a scan (a store read for POP) starts, it takes a permit from each receiving connection. After the read, the
-//! permit becomes a charge for the bytes actually read. That charge lasts until the end of the turn (the actor's
-//! current batch of inputs). A response that must wait for durability has a charge of its own until it is queued on its
-//! connection.
+//! Before a scan (a store read for POP) starts, it takes a permit, which reserves outbound capacity, from each
+//! receiving connection. After the read, the permit becomes a charge, which counts the bytes actually read against the
+//! limit until it is dropped. That charge lasts until the end of the turn (the actor's current batch of inputs). A
+//! response that must wait for durability has a charge of its own until it is queued on its connection.
 
 use std::sync::Arc;
 

@@ -16,7 +16,8 @@ use crate::store::NewMessage;
 const UPSTREAM_TIMEOUT_MILLIS: u64 = 10_000;
 
 impl ActorHost {
-    /// Sends a request to another broker. The timeout ensures that every call ends in an `Event::CallCompleted`.
+    /// Sends a request to another broker of the group. `then` says how the core (the broker's logic) handles the
+    /// response. The timeout ensures that every call ends in an `Event::CallCompleted`.
     pub(super) fn call_member(&self, address: Option<String>, command: Command, timeout_millis: u64, then: AfterCall) {
         let (client, results) = (self.resources.client.clone(), self.resources.results.clone());
         let task = async move {
@@ -42,8 +43,8 @@ impl ActorHost {
         self.call_member(address, command, UPSTREAM_TIMEOUT_MILLIS, then);
     }
 
-    /// Queues a message for the task that forwards messages to other masters (Java: `EscapeBridge`). `queues` is the
-    /// number of write queues of its topic.
+    /// Queues a message for the task that forwards messages to other masters (Java: `EscapeBridge`). `write_queues` is
+    /// the number of write queues of its topic.
     pub(super) fn escape(&self, message: NewMessage, queues: i32, then: AfterEscape) {
         let (done, stored) = oneshot::channel();
         let refused = self.resources.escapes.try_send(EscapeRequest { message, write_queues: queues, done }).err();

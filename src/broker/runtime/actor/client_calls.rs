@@ -1,4 +1,7 @@
-//! Requests from the broker to clients: forwarded admin requests and pushed reply messages.
+//! Requests from the broker to clients: forwarded admin requests, and pushed reply messages (request-reply messaging).
+//!
+//! A slot is the handle through which the response to one request is sent. The core is the broker's state and logic,
+//! without I/O.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! Tracking of the client connections that the actor knows, and of their closing.
+//! Tracking of the client connections that the broker's actor knows, and of their closing.
 //!
-//! A close notification can overtake requests that are still in the mailbox. A connection is therefore registered by
-//! its first request only if it is still open. A request of a closed connection is still handled, since it was sent
-//! before the close: its messages and offsets count, but any client state it creates is removed at once.
+//! Close notifications travel in the actor's control queue, so they can overtake requests that are still in its
+//! mailbox. A connection is therefore registered by its first request only if it is still open. A request of a closed
+//! connection is still handled, since it was sent before the close: its messages and offsets count, but any client
+//! state it creates is removed at once.
 //!
 //! The close of a registered connection is always detected, either by its notification or, if the control queue was
 //! full, by a sweep of all connections.
@@ -17,7 +18,8 @@ use crate::broker::engine::machine::Input;
 use crate::remoting::{Connection, ConnectionId};
 
 impl ActorHost {
-    /// Registers the connection of a request. Returns its id instead if it is unregistered and already closed.
+    /// Registers the connection of a request and returns `None`. If the connection is unregistered and already closed,
+    /// returns its id instead, so that the caller can report the close.
     pub(super) fn register_or_report_closed(&mut self, connection: Connection) -> Option<ConnectionId> {
         let id = connection.id();
         match self.connections.entry(id) {

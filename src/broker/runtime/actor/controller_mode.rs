@@ -1,5 +1,8 @@
 //! The actor's I/O in Controller mode: writing state files, switching the master to replicate from, and publishing
 //! status to the container.
+//!
+//! `Replica` is this broker's Controller mode state, `Upstream` holds the addresses of its master, and a `Term` is a
+//! master epoch.
 
 use std::path::PathBuf;
 
@@ -30,7 +33,8 @@ impl ActorHost {
         self.set_upstream(master);
     }
 
-    /// Publishes the replica's status to the container, and signals when a requested handover has finished.
+    /// Publishes the replica's status to the container. If this broker was asked to hand over its master role before a
+    /// shutdown, also signals when that has finished.
     pub(super) fn publish_replica_status(&mut self, core: &Core) {
         if let Some(done) = self.handover_waiter.take_if(|_| core.ha.replica().is_none_or(Replica::is_ready_to_stop)) {
             let _gone = done.send(());

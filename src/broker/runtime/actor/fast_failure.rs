@@ -36,7 +36,8 @@ impl WriteStalls {
         self.0.push_back((started_at, started_at + elapsed));
     }
 
-    /// Returns the total time spent in stalls since `received_at`.
+    /// Returns the total time spent in stalls since `received_at`. Forgets the stalls if all of them ended before that
+    /// time.
     pub(super) fn stalled_since(&mut self, received_at: Duration) -> Duration {
         if self.0.back().is_none_or(|(_, ended)| *ended <= received_at) {
             // Requests are handled in arrival order, so these stalls cannot affect any later request.

@@ -1,6 +1,7 @@
 //! Jobs for the I/O pool: store jobs and writes of the broker's files.
 //!
-//! Every job reports back to the actor, either with its result or, if it panicked, as lost.
+//! Every job reports back to the actor, either with its result or, if it panicked, as lost. A `then` parameter converts
+//! the result of a write into the event that the actor receives.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,7 +33,7 @@ impl ActorHost {
         self.queue_write(write, move |result| Event::Persisted { file, result });
     }
 
-    /// Writes the epochs of the log.
+    /// Writes the epoch file, which records which master wrote each part of the commit log.
     pub(super) fn save_epochs(&mut self, content: String) {
         let path = self.resources.epoch_file.clone();
         let backup = path.with_added_extension("bak");
@@ -81,7 +82,8 @@ impl ActorHost {
         }));
     }
 
-    /// Submits queued jobs to the pool. Jobs that the pool rejects stay queued for the next turn.
+    /// Submits queued jobs to the pool. Jobs that the pool rejects stay queued until the actor has handled its next
+    /// batch of inputs.
     pub(super) fn submit_jobs(&mut self) {
         while let Some(job) = self.jobs.pop_front() {
             if let Err(refused) = self.resources.io_share.submit(job) {
@@ -92,7 +94,8 @@ impl ActorHost {
         }
     }
 
-    /// Wraps a store job for the pool. Commit log fsyncs are grouped with those of other brokers on the same device.
+    /// Wraps a store job for the pool. Commit log fsyncs, the only jobs that name a device, are grouped with those of
+    /// other brokers on that device. `is_durable` is true if the shared fsync has already made this job's data durable.
     pub(super) fn pool_job(&self, job: crate::store::Job) -> Job {
         let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
         if job.device().is_none() {
@@ -136,7 +139,7 @@ impl Drop for CompletionGuard {
     }
 }
 
-/// Puts changed keys into a properties file, line by line.
+/// Rewrites a properties file with the changed keys, keeping its other lines.
 fn rewrite_file(disk: &dyn Disk, path: &Path, changes: &[Change]) -> io::Result<()> {
     let text = crate::config::text_of_properties(&disk.read(path)?).into_owned();
     disk.replace(path, crate::config::rewrite(&text, path, changes).as_bytes(), None)

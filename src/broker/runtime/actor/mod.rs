@@ -97,11 +97,13 @@ pub(crate) enum Inbound {
     Job(JobDone),
     /// A job was lost, because it panicked.
     JobLost,
-    /// The slave sync task asks to be notified when the topics and groups it fetched are on disk.
+    /// The task that fetches metadata from the master asks to be notified when the topics and groups that it fetched
+    /// are on disk.
     AwaitMetadataSaved(oneshot::Sender<()>),
 }
 
-/// The channels, paths and services that an actor needs besides its machine.
+/// The channels, paths and services that an actor needs besides its machine. `owner` is the broker's name in logs and
+/// task accounting, and `io_share` is its share of the I/O pool.
 pub(crate) struct ActorResources {
     pub(crate) env: Env,
     pub(crate) owner: Arc<str>,
@@ -290,7 +292,7 @@ impl Actor {
     }
 
     /// Receives the other waiting inputs and handles them in one turn, or in several if the requests exceed
-    /// [`TURN_BYTES`].
+    /// `TURN_BYTES_MAX`.
     fn drain(&mut self, buffers: &mut InputBuffers) {
         let InputBuffers { requests, results, link_events: incoming, raft_events } = buffers;
         let resources = &mut self.host.resources;
@@ -335,7 +337,8 @@ impl Actor {
         }
     }
 
-    /// Handles the requests that a turn has left, and lets other tasks run before each further turn.
+    /// Handles the requests that a turn left over because it used up its budget for parsing filter expressions. Other
+    /// tasks run before each further turn.
     async fn finish_requests(&mut self) {
         while self.inputs.must_yield() {
             let_others_run().await;

@@ -33,7 +33,9 @@ impl ActorHost {
         }
     }
 
-    /// Publishes changes of the log state to the replication links, and of the following and acting-master flags.
+    /// Publishes changes of the log state to the replication links. Also publishes whether this broker is replicating
+    /// from another and whether it is the acting master; the latter stays true until the delayed deliveries begun in
+    /// that role have finished.
     pub(super) fn publish_log_state(&mut self, machine: &Machine) {
         let publish_flag =
             |to: &watch::Sender<bool>, value| to.send_if_modified(|current| std::mem::replace(current, value) != value);

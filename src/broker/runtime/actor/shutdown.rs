@@ -1,4 +1,6 @@
-//! Termination of the actor, by graceful shutdown or after a fatal failure.
+//! Termination of the broker's actor, by graceful shutdown or after a fatal failure.
+//!
+//! A turn is the handling of one batch of inputs, and a job is disk work on the I/O pool.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 //! one turn (batch) or several. A lightly loaded broker then waits for at most one slice of each other broker. The
 //! total CPU time of a broker's tasks is apportioned in `env/tasks`.
 
-/// The maximum number of requests in one turn: half a millisecond at 4 us each, and still enough to amortize a commit
-/// log write. A limit of 512 produced turns of 7 ms.
+/// The maximum number of requests in one turn. At 4 microseconds each they take half a millisecond, and they are still
+/// enough to amortize a commit log write. A limit of 512 produced turns of 7 ms.
 pub(super) const TURN_REQUESTS: usize = 128;
 
 /// The total request size at which a batch is split into a further turn. A turn's records are then still in the CPU

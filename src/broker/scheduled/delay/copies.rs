@@ -44,8 +44,9 @@ pub fn find_copied_originals(
         if original.0 < 0 || timer_level != Some(level) {
             continue;
         }
-        // A level is copied in order, so all older timers replace even earlier messages and the search can stop. The
-        // exception is a timer whose original is itself a timer, because timers are not copied in that order.
+        // The messages of a level are copied in order, so all older timers are copies of even earlier messages and the
+        // search can stop. The exception is a timer whose original is itself a timer, because timers are not copied in
+        // that order.
         if original < first && !is_timer(view, original, read_mode)? {
             break;
         }

@@ -160,7 +160,8 @@ fn to_replacement_timer(
     let mut timer = due_message(catalogue, turn, record);
     if let Ok(message) = &mut timer {
         schedule_as_timer(turn, message, time);
-        // `copies.rs` recognises the copy by this field.
+        // The copy stores the commit log offset of its original in this otherwise unused field, by which `copies.rs`
+        // recognises it.
         message.prepared_transaction_offset = timers::timer_backlink(original.physical_offset);
         if message.properties.len() > properties::LENGTH_MAX {
             return None;
@@ -331,7 +332,8 @@ mod tests {
         let table = |is_dledger_leader: bool| {
             saved_offsets_after_corruption(is_dledger_leader).split_once("offsetTable").unwrap().1.to_owned()
         };
-        // Outside a DLedger group no other broker has the corrupt message, so the offset moves past it.
+        // Outside a DLedger group no other broker has the corrupt message, so the offset of level 1 moves past both
+        // messages, to 2. The DLedger leader saves no offset, so its table is empty.
         assert_eq!([true, false].map(table), ["\":{}}", "\":{\"1\":2}}"]);
     }
 }

@@ -56,7 +56,7 @@ struct Level {
     delay_millis: Option<i64>,
     /// The offset of the first message whose delivery has not started.
     next: QueueOffset,
-    /// The queue's max offset, cached because it is needed after every batch.
+    /// The queue's max offset, cached because it is needed after every batch of events.
     end: QueueOffset,
     /// The first message whose copy may be lost in a crash.
     durable: QueueOffset,
@@ -173,7 +173,8 @@ pub struct Delays {
     configured_count: usize,
     version: DataVersion,
     changes: ChangeCounter,
-    /// The commit log offset below which retention was about to delete at the last [`Delays::wake_for_retention`].
+    /// The commit log offset below which retention was about to delete files, as of the last
+    /// [`Delays::wake_for_retention`].
     expiring: Option<PhysicalOffset>,
 }
 
@@ -185,7 +186,8 @@ struct DelayFile {
     offset_table: BTreeMap<String, i64>,
 }
 
-/// When the first waiting message of a level is to be delivered.
+/// When the first waiting message of a level is to be delivered. (The type `Now` holds a time on both clocks, which
+/// need not be the present.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
     /// Deliver it now.

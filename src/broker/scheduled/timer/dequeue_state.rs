@@ -31,8 +31,8 @@ pub struct TimerDelivery {
     awaited_dispatch: PhysicalOffset,
     paused_until: Option<Moment>,
     successor_wait_start: Option<Moment>,
-    /// The progress to report once the current batch has escaped. `unsent` holds its messages that still have to be
-    /// sent, and `escapes_in_flight` counts those awaiting a response.
+    /// The progress to report once the current batch has been forwarded. `unsent` holds its messages that still have to
+    /// be sent, and `escapes_in_flight` counts those awaiting a response.
     escaping: Option<TimerProgress>,
     unsent: Vec<NewMessage>,
     escapes_in_flight: usize,
@@ -45,7 +45,8 @@ pub struct TimerDelivery {
 }
 
 impl TimerDelivery {
-    /// Switches to `mode`, and returns it if the next batch may start now.
+    /// Switches to `mode`, and returns it if the next batch may start now. `turn` is the handlers' shared context,
+    /// which provides the view of the store.
     pub fn ready_mode(&mut self, turn: &Turn, mode: Option<Delivery>) -> Option<Delivery> {
         let end = turn.view.log_range().1;
         if mode != self.mode {

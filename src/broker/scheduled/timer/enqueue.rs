@@ -7,8 +7,11 @@ use crate::protocol::ids::Millis;
 use crate::protocol::{timer, topic_name};
 use crate::store::NewMessage;
 
-/// Moves a message with a delivery time to the timer topic and returns its slot. The message is left unchanged if it
-/// has no delivery time, the time has passed, or it has already waited as a timer and a consumer is resending it.
+/// Moves a message with a delivery time to the timer topic and returns its timer wheel slot, identified by the slot's
+/// start time. The message is left unchanged if it has no delivery time, the time has passed, or it has already waited
+/// as a timer and a consumer is resending it.
+///
+/// `timer_properties.recalls` is set if the message is a recall, which cancels another timer.
 ///
 /// # Errors
 /// Fails if timers are disabled, the time is not a number or is too far ahead, or the slot is congested.

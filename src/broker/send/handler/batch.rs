@@ -1,5 +1,7 @@
-//! Special handling of individual messages in a batch: delayed messages, messages for a lite topic, and received
-//! messages that are sent again.
+//! Special handling of individual messages in a batch: delayed messages, messages for a lite topic, and messages that a
+//! consumer received and sends again.
+//!
+//! `Directives` are the message properties that affect how the broker handles a message.
 
 use std::sync::Arc;
 
@@ -26,7 +28,8 @@ pub(crate) fn is_deferred(directives: &Directives<'_>) -> bool {
     directives.prepares_transaction || directives.timed || directives.delay_level > 0
 }
 
-/// Applies the same routing and property changes to a batch message as to a single message.
+/// Applies the same changes of destination (for delays and lite topics) and of properties to a batch message as to a
+/// single message.
 ///
 /// # Errors
 /// Fails if the message's delay or lite topic is invalid, or if it begins a transaction, because a batch response has

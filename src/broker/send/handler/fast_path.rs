@@ -5,11 +5,12 @@
 //!    (`FastPathSend::prepare`).
 //! 2. The actor checks the topic, assigns offsets and writes the records (`Core::accept_fast_path_send`,
 //!    `Core::on_fast_path_appended`).
-//! 3. The connection's task builds the message ids and the response, and frees the memory (`SendReceipt`).
+//! 3. The connection's task builds the message ids and the response, and frees the memory (`SendResponseDraft`).
 //!
 //! A send qualifies if it is stored unchanged in the queue that it names. Everything else (rejections, new topics,
 //! delays, retries, transactions, priorities, lite topics) takes the general path in `mod.rs`, which can handle any
-//! send. A property test checks that both paths give the same result.
+//! send. A property test checks that both paths give the same result. `Directives` are the message properties that
+//! affect how the broker handles a message.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -76,8 +77,8 @@ impl FastPathSend {
             request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => "i",
             _ => return None,
         };
-        // Check the properties before decoding the header, so that sends that take the general path are not decoded
-        // twice.
+        // Check the properties (field `i` in the compact V2 header) before decoding the header, so that sends that take
+        // the general path are not decoded twice.
         let client_properties = command.ext.get(field).unwrap_or_default();
         let directives = Some(Directives::parse(client_properties))
             .filter(|directives| needs_no_special_handling(directives, client_properties))?;

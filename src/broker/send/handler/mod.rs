@@ -6,6 +6,9 @@
 //! ```
 //! The rules follow Java's `SendMessageProcessor` and `AbstractSendMessageProcessor`. Sends that need no special
 //! handling take the fast path in `fast_path.rs`.
+//!
+//! `Directives` are the message properties that affect how the broker handles a message. `catalogue` holds the topic
+//! and group tables, and `turn` is the context that all handlers share: time, configuration and role.
 
 mod batch;
 pub mod fast_path;
@@ -145,8 +148,8 @@ impl Core {
             body: command.body.to_bytes(),
         };
         let slot = if is_timed { enqueue::transform_timer_message(&self.turn, &mut message)? } else { None };
-        // A broker has already accepted this message, so it must not be rejected for its size now. It is being sent
-        // back by a consumer or forwarded by a slave that is acting master.
+        // A broker has already accepted this message once, so it must not be rejected for its size now. It is being
+        // sent back by a consumer or forwarded by a slave that is acting master.
         if was_stored || topic_name::is_retry(header.topic) {
             property_limit::shrink_to_limit(&mut message);
         }
@@ -276,10 +279,10 @@ impl Core {
 /// Validates the permissions, topic and queue id of a send, creating the topic if allowed (Java:
 /// `AbstractSendMessageProcessor.msgCheck`).
 ///
-/// A `brokerPermission` without the write bit drains a broker. Producers see the route change within 30 s, and until
-/// then their sends are accepted, except to ordered topics. A topic without the write bit rejects sends immediately.
-/// Java relies on the route for that too, so it stores messages sent to a read-only topic by a client with a stale
-/// route or none.
+/// Operators remove the write bit from `brokerPermission` to drain a broker. Producers see the route change within 30
+/// s, and until then their sends are accepted, except to ordered topics. A topic without the write bit rejects sends
+/// immediately. Java relies on the route for that too, so it stores messages sent to a read-only topic by a client with
+/// a stale route or none.
 pub(super) fn check_send(
     catalogue: &mut Catalogue,
     turn: &Turn,

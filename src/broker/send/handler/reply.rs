@@ -8,6 +8,8 @@
 //! The rules follow Java's `ReplyMessageProcessor`. A failed append does not fail the request, because the push does
 //! not depend on it. A stored reply is as durable as any other message by the time the replier receives a success
 //! response.
+//!
+//! `Action::Reply` is unrelated to reply messages: it sends the ordinary response to a request.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Tests that a message in a batch is treated like a single message.
+//!
+//! In property strings, `\u{1}` separates a name from its value. `bodies` concatenates the one-letter bodies in a
+//! queue, so `"bd"` means that messages `b` and `d` have been delivered. `%LMQ%$t$l` is lite topic `l` of topic `t`.
 
 use bytes::BytesMut;
 

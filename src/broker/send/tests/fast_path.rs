@@ -1,8 +1,9 @@
 //! Tests that the send fast path (`send/handler/fast_path.rs`) and the general path give the same result.
 //!
 //! In the property constants, `=` and `;` stand for RocketMQ's separators `\u{1}` and `\u{2}`, and `open` is a
-//! malformed property. One-letter header fields are those of SEND_MESSAGE_V2 (see `send_fields`). `is_prepared` selects
-//! the fast path. A turn is one batch of requests.
+//! malformed property. One-letter header fields are those of SEND_MESSAGE_V2: `f` sysFlag, `g` born timestamp, `h`
+//! flag, `j` reconsume times, `m` batch. `is_prepared` selects the fast path. A turn is one batch of requests, and a
+//! `Unit` is a consume queue entry.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Tests that a received message that is sent again with all its properties is treated as a new message.
+//! Tests that a message that a consumer received and sends again with all its properties is treated as a new message.
 
 use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, messages, property, send};
 use crate::broker::testing::{TestBroker, send_fields};

@@ -43,7 +43,7 @@ pub(crate) struct HalfReceipt {
     pub(crate) physical: PhysicalOffset,
 }
 
-/// Sends a half message whose body and `UNIQ_KEY` are both `id`.
+/// Sends a half message whose body and `UNIQ_KEY` are both `id`. Header field `g` is the born timestamp.
 pub(crate) fn prepare(broker: &mut TestBroker, id: &str, extra: &[(&str, &str)]) -> HalfReceipt {
     let props =
         properties::from_pairs([("TRAN_MSG", "true"), ("UNIQ_KEY", id)].into_iter().chain(extra.iter().copied()));

@@ -1,4 +1,5 @@
-//! Polling of a broker group's members, and merging of the NameServers' responses.
+//! Polling of the NameServers for the members of a broker group (the brokers that share a broker name), and merging of
+//! their responses. Times are `Duration`s on the monotonic clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +43,8 @@ impl MemberPoll {
         self.due = now;
     }
 
-    /// Records a response, or a failure as `None`. Returns whether this is the first of a series of failures.
+    /// Records a response, or a failure as `None`. Returns true for a failure that does not follow another failure, so
+    /// that the caller logs it once.
     pub fn complete(&mut self, response: Option<Members>) -> bool {
         let first_failure = response.is_none() && !self.failing;
         self.in_flight = false;

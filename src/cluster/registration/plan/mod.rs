@@ -120,7 +120,7 @@ struct BrokerEntry {
     payload: Arc<RegistrationPayload>,
     /// The sequence number of the broker's latest update, used to check whether a NameServer has received that update.
     revision: u64,
-    /// Whether this is a slave without a link to its master, whose known address may be stale.
+    /// Whether this is a slave that has lost the link to its master. The master's known address may then be stale.
     seeks_master: bool,
 }
 
@@ -212,8 +212,8 @@ impl RegistrationPlan {
         }
     }
 
-    /// Replaces the list of NameServers. Brokers are not unregistered from dropped ones, which may be the same machines
-    /// under new names.
+    /// Replaces the list of NameServers. Brokers are not unregistered from a removed NameServer, because the same
+    /// machine may still be listed under another name.
     pub fn set_name_servers(&mut self, list: &[String], now: Timestamps) {
         self.servers.retain(|address, _| list.contains(address));
         for address in list {
@@ -235,7 +235,8 @@ impl RegistrationPlan {
         states.filter(|_| seeks_master).for_each(|state| state.schedule_now(now.monotonic));
     }
 
-    /// Queries every NameServer immediately, because a member has joined or left this broker's group.
+    /// Makes a member query and a registration due at every NameServer now, because a member has joined or left this
+    /// broker's group.
     pub fn query_members(&mut self, identity: &BrokerIdentity, now: Timestamps) {
         for server in self.servers.values_mut() {
             if let Some(state) = server.states.get_mut(identity) {

@@ -8,6 +8,10 @@
 //!
 //! A registration that hangs at a slow NameServer therefore delays no heartbeat, and the broker does not expire
 //! meanwhile.
+//!
+//! "Query" is QUERY_DATA_VERSION, which checks whether the NameServer has the broker's current topics. "Members" asks
+//! for the brokers that share the broker name. A pre-online broker is still catching up, and does not register yet.
+//! Times are `Duration`s on the monotonic clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +37,8 @@ pub(super) struct RegistrationState {
     /// The revision (the sequence number of an update to the registration) that the NameServer is known to have, if
     /// any.
     pub registered_revision: Option<u64>,
-    /// Whether the NameServer accepted a registration on the current connection. It may still hold it even if a later
-    /// one failed.
+    /// Whether the NameServer accepted a registration on the current connection. The NameServer may still hold that
+    /// registration even if a later one failed.
     pub maybe_registered: bool,
     /// The registration, query or unregistration in flight, with the revision that it carries.
     pub in_flight: Option<(CallKind, u64)>,

@@ -1,4 +1,5 @@
-//! The brokers of a benchmark run, with their NameServer, processes and files.
+//! The brokers of a benchmark run, with their NameServer, processes and files. A deployment is one way of distributing
+//! the brokers over processes, and a server is one of those processes.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -51,13 +52,14 @@ impl DeploymentKind {
     }
 }
 
-/// The ports that successive deployments reuse. Each port is claimed only once, because a claim keeps lock files open
-/// and makes the port unavailable to other processes until this one exits.
+/// The ports that successive deployments reuse. To claim a port is to reserve it against other processes with a lock
+/// file. Each port is claimed only once, because the claim keeps that file open and lasts until this process exits.
 #[derive(Default)]
 pub(super) struct Ports(RefCell<Vec<u16>>);
 
 impl Ports {
-    /// Returns the port with the given index. Claiming it also claims the adjacent ports that a broker uses.
+    /// Returns the port with the given index, claiming it if necessary. A claim also covers the adjacent ports that a
+    /// broker uses: the VIP port (-2) and the HA port (+1).
     fn get(&self, number: usize) -> Result<u16, Error> {
         let mut ports = self.0.borrow_mut();
         while ports.len() <= number {

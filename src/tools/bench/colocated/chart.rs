@@ -1,4 +1,11 @@
-//! Chart of CPU, p99 latency and memory over increasing loads and broker counts.
+//! Chart of CPU, p99 latency and memory over increasing loads and broker counts, with one line per deployment (a way of
+//! distributing brokers over processes).
+//!
+//! A `Step` is one measured scenario:
+//! - `Rate` is a fixed total rate, and `Full` is the maximum load.
+//! - `Alone` and `Beside` are a light load on one broker while its neighbour is idle or saturated.
+//! - `Death` is a killed and restarted process.
+//! - `Hosts` is a given number of brokers.
 
 use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, Report, Step};

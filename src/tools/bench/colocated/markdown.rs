@@ -1,4 +1,12 @@
 //! Markdown report: the conclusions, followed by every metric with its range.
+//!
+//! The report compares deployments (ways of distributing brokers over processes). A round measures each deployment once
+//! in every scenario, or `Step`:
+//! - `Rate` is a fixed total rate, and `Full` is the maximum load.
+//! - `Alone` and `Beside` are a light load on one broker while its neighbour is idle or saturated.
+//! - `Death` is a killed and restarted process. `BrokersAway` counts the brokers that were then unavailable, and
+//!   `AwayS` is the number of seconds.
+//! - `Hosts` is a given number of brokers. They count as hosted if they meet the `HOSTED_` rate and latency limits.
 
 use std::fmt::Write as _;
 
@@ -63,7 +71,7 @@ fn load_summary(report: &Report) -> String {
 }
 
 /// Describes the lowest load at and above which one process is better than a process for each broker. `comparisons` is
-/// ordered from low to high load.
+/// ordered from low to high load, and `Less` means that one process had the lower, and thus better, value.
 fn describe_break_even(comparisons: &[(Step, Comparison)]) -> String {
     if comparisons.is_empty() || comparisons.iter().any(|(_, comparison)| *comparison == Comparison::Unknown) {
         return format!("no conclusion is possible from fewer than {ROUNDS_MIN} rounds");

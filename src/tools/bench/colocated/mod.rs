@@ -1,5 +1,6 @@
 //! `mqcontainer bench colocated`: compares three deployments of the same brokers: all in one process, each in its own
-//! process, and all in the Java container. A round measures every deployment once.
+//! process, and all in the Java container. A round measures every deployment once, and a trial is the measurement of
+//! one deployment in one round.
 //!
 //! ```text
 //! run: for each round, for each deployment (in reverse order every second round):
@@ -152,7 +153,8 @@ async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Ve
     }
 }
 
-/// Checks the output directory before measuring, so that the user does not wait for results that cannot be saved.
+/// Checks that no output file exists yet, and creates the output directory. This happens before measuring, so that the
+/// user does not wait for results that cannot be saved.
 fn check_output(env: &Env, dir: &Path) -> Result<(), Error> {
     match OUTPUT_FILES.iter().map(|name| dir.join(name)).find(|path| env.disk.exists(path)) {
         Some(path) => Err(Error::Arguments(format!(

@@ -81,7 +81,7 @@ pub(super) struct Report {
     pub(super) brokers: u32,
     pub(super) rounds: u32,
     pub(super) duration_s: f64,
-    /// The trials that were aborted, each with its reason.
+    /// The aborted measurements, each with its round, deployment and reason.
     pub(super) failures: Vec<String>,
     pub(super) samples: Vec<Sample>,
 }
@@ -165,7 +165,8 @@ impl Report {
         samples.filter_map(|sample| sample.figures.get(&BenchMetric::Failed)).sum()
     }
 
-    /// Returns the largest number of brokers that was hosted in every round, and whether a larger number was tried.
+    /// Returns the largest number of brokers that was hosted in every round, and whether a larger number was tried and
+    /// failed.
     pub(super) fn max_hosted_brokers(&self, kind: DeploymentKind) -> (Option<u32>, bool) {
         let rounds = |step| self.samples.iter().filter(move |sample| (sample.kind, sample.step) == (kind, step));
         let tried = self.steps(|step| matches!(step, Step::Hosts(_)) && rounds(step).next().is_some());

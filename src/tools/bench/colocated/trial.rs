@@ -1,4 +1,12 @@
-//! One round of one deployment: the loads and crashes applied to its brokers, and their measurement.
+//! One round of one deployment (a way of distributing brokers over processes): the loads and crashes applied to its
+//! brokers, and their measurement.
+//!
+//! A `Step` is one measured scenario:
+//! - `Rate` is a fixed total rate, and `Full` is the maximum load.
+//! - `Alone` and `Beside` are a light load on one broker while its neighbour is idle or saturated.
+//! - `Death` is a killed and restarted process. `BrokersAway` counts the brokers that were then unavailable, and
+//!   `AwayS` is the number of seconds.
+//! - `Hosts` is a given number of brokers. They count as hosted if they meet the rate and latency limits (`is_hosted`).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,7 +41,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 /// that time varies little.
 const JAVA_CRASHES_MAX: u32 = 3;
 
-/// Settings and resources shared by all rounds.
+/// Runs the rounds, and holds the settings and resources that they share.
 pub(super) struct Trial<'a> {
     pub(super) env: &'a Env,
     pub(super) arguments: &'a Arguments,
@@ -126,9 +134,9 @@ impl Trial<'_> {
         Brokers::start(self.env, &Plan { kind, brokers: brokers as usize, program, class_path, ports }).await
     }
 
-    /// Measures increasing loads on all brokers, then a light load on the first broker alone, then full load, and last
-    /// the light load beside a saturated second broker. The data of a full load is written back to disk in the
-    /// following seconds, so every step without a full load runs before it.
+    /// Measures, in this order: increasing loads on all brokers, a light load on the first broker alone, full load, and
+    /// the light load beside a saturated second broker. The steps without a full load come first, because the data of a
+    /// full load is still being written to disk for some seconds afterwards and would disturb them.
     async fn measure_loads(&self, brokers: &Brokers, record: &mut impl FnMut(Step, MetricValues)) -> Result<(), Error> {
         for rate in &self.arguments.rates {
             let load = Load { rate: Some(*rate), ..self.full_load() };

@@ -4,8 +4,11 @@
 //! In the pre-online phase, a starting broker synchronizes with the other members of its group before it serves
 //! clients. A master "leads" once it has started its own epoch and may write the commit log. A master "resyncs" if an
 //! operator told it, by creating the file `give-way`, to discard its log and replicate that of a slave. A broker's
-//! "presence" says whether it is pre-online, online or diverged. A `Turn` is the context of the current batch of
-//! events: time, configuration and a view of the store.
+//! "presence" says whether it is pre-online, online or diverged.
+//!
+//! `Core` is the state of the whole broker, and `Leadership` is its HA state, on masters and slaves alike. `replica()`
+//! is set only in Controller mode, and `log.member` only in DLedger mode. A `Turn` is the context of the current batch
+//! of events: time, configuration and a view of the store.
 
 pub(crate) mod step_down;
 
@@ -280,6 +283,8 @@ impl Leadership {
     }
 
     /// Rejects the requests that a pre-online broker must not serve, because other members may have newer state.
+    /// `requirement` is the request's category. Sends, sent-back messages (`GiveBack`), locks, reads and consumer
+    /// offset requests (`Position`) are rejected. A master also rejects its slaves' metadata fetches (`Source`).
     pub(in crate::broker) fn check_pre_online(&self, turn: &Turn, needs: Requirement) -> Result<(), Error> {
         let Presence::PreOnline { waits_for } = self.presence() else { return Ok(()) };
         let is_refused = match needs {
@@ -405,7 +410,7 @@ impl Leadership {
     }
 
     /// Returns whether this broker delivers delayed messages that come due. A master does, and so does an acting
-    /// master.
+    /// master, unless it is pre-online or fenced (not allowed to write in Controller mode).
     pub(crate) fn is_delivering(&self, turn: &Turn) -> bool {
         !self.group.is_pre_online() && (!turn.is_slave() || self.group.is_acting()) && !self.is_fenced(turn)
     }

@@ -1,5 +1,6 @@
 //! Step-down of an acting master. The slave stops acting before its returning master takes over its progress, so that
-//! no work is done by both.
+//! no work is done by both. The work is the delivery of delayed and timer messages, transaction checks, and POP. A
+//! component is "settled" when none of its work is still running.
 //!
 //! 1. The master sends STEP_DOWN, a request that only mqcontainer has.
 //! 2. The slave starts no new work, and responds "busy" until its running work has ended. It then responds with its
@@ -24,8 +25,9 @@ const STEP_DOWN_TIMEOUT_MILLIS: i64 = 10_000;
 const DRAIN_TIMEOUT_MILLIS: i64 = 5_000;
 
 impl Core {
-    /// Handles the STEP_DOWN request (`own` holds the request codes that only mqcontainer has). A slave that is not the
-    /// acting master obeys it too, because it might become the acting master before its master has registered.
+    /// Handles the STEP_DOWN request. A slave that is not the acting master obeys it too, because it might become the
+    /// acting master before its master has registered. The request has no effect in DLedger or Controller mode, where
+    /// roles come from elections.
     pub(in crate::broker) fn handle_step_down_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
         if !self.turn.is_slave() || !self.turn.config.group.acting_master || self.turn.config.is_elected() {
             return Ok(ok());

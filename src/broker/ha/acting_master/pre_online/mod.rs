@@ -110,7 +110,8 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     CompareLog,
-    /// The local log is catching up to the offset `until`. It last grew at the time `since`, to the offset `end`.
+    /// The local log is catching up to the offset `until`. It last grew at the time `since`, to the offset `end`, which
+    /// is -1 until the next step has seen the local log.
     CatchUp {
         until: PhysicalOffset,
         end: PhysicalOffset,

@@ -1,4 +1,6 @@
-//! Tests of the pre-online steps of masters and slaves, event by event.
+//! Tests of the pre-online steps of masters and slaves, event by event. In the pre-online phase, a starting broker
+//! synchronizes with the other members of its group before it serves clients. A master "leads" once it has saved its
+//! new epoch. In a resync, it discards its log and replicates that of a slave.
 
 use super::*;
 
@@ -6,7 +8,12 @@ fn members(ids: &[i64]) -> Members {
     Members(ids.iter().map(|id| (BrokerId(*id), format!("h{id}"))).collect())
 }
 
-/// An input to the state machine.
+/// An input to the state machine:
+/// - `At`: the clock is set to this many milliseconds.
+/// - `Leads`: the master's new epoch is saved.
+/// - `Members` (imported as `Known`): the NameServers report these broker ids.
+/// - `Linked`: replication links to these brokers are open.
+/// - `Response` and `Failure`: the last query succeeds or fails.
 enum Event {
     At(i64),
     /// The local log has grown to this offset.

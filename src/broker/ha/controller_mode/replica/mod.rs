@@ -4,6 +4,10 @@
 //! broker, from start to stop. A promise is a slave's guarantee to its master not to lead for a short time
 //! (`lease.rs`). A greeting is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO. A
 //! `Term` is a master epoch. Methods push the operations that the broker must perform onto `effects`.
+//!
+//! Some names are fixed by the heartbeat format or the configuration: `life` is the incarnation, `spent_epoch` is the
+//! last epoch in which this replica will not lead, `in_doubt` means suspected log loss, `unfit` means a stalled or full
+//! disk, and `slave_patience` is `haMaxTimeSlaveNotCatchup`.
 
 mod queries;
 

@@ -1,4 +1,8 @@
-//! Read-only queries about a replica in Controller mode, for the rest of the broker. A `Term` is a master epoch here.
+//! Read-only queries about a replica in Controller mode, for the rest of the broker.
+//!
+//! A `Term` is a master epoch here. The assignment is the Controller's current choice of master and SyncStateSet. A
+//! promotion switches an elected replica's store from replicating to accepting appends. It starts only after
+//! `promised_until`, because the replica has promised its previous master not to lead before then.
 
 use std::sync::Arc;
 

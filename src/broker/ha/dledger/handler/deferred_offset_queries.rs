@@ -87,7 +87,10 @@ impl Leadership {
     }
 }
 
-/// Returns whether the request depends on a queue's max offset, which this broker may not know correctly yet.
+/// Returns whether the request depends on a queue's max offset, which this broker may not know correctly yet. That can
+/// happen only in DLedger or Controller mode. `Requirement::Ends` marks queries for the offsets of queues.
+/// `Requirement::Position` marks consumer offset requests, which need the max offset only if the group has no committed
+/// offset.
 pub(crate) fn must_defer_query(
     consumption: &Consumption,
     leadership: &Leadership,

@@ -200,7 +200,7 @@ impl Core {
 
 impl Leadership {
     /// Returns whether a fetched table, which contains all changes up to `position`, may replace the local one, which
-    /// contains all changes up to `own_position`.
+    /// contains all changes up to `own_position`. Outside DLedger mode it always may.
     pub(in crate::broker) fn may_adopt_table(&self, position: i64, own_position: PhysicalOffset) -> bool {
         let Some(member) = &self.log.member else { return true };
         member.is_follower() && position >= own_position.0
@@ -332,7 +332,8 @@ fn read_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(Phy
     }
 }
 
-/// Lets topics accept messages again once their deletion has been dispatched.
+/// Lets topics accept messages again once their deletion has been dispatched. Also ends the recreation of topics once
+/// the log inherited from master-slave mode has been dispatched.
 pub(in crate::broker) fn reopen_deleted_topics(catalogue: &mut Catalogue, turn: &Turn) {
     let dispatched = turn.view.dispatched();
     catalogue.uncommitted.being_deleted.retain(|_, until| dispatched < *until);

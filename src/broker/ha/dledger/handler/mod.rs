@@ -2,7 +2,10 @@
 //! operations that it requests) become broker actions.
 //!
 //! An elected member is first promoted: its store switches from replicating to accepting appends. It then appends a
-//! marker, the first record of its term.
+//! marker, the first record of its term. The leader's lease is the period in which no other member can be leader.
+//!
+//! `Core` is the state of the whole broker, `Leadership` is its HA state in any role, and `Turn` is the context of the
+//! current batch of events. `ha.replica` is set only in Controller mode, which shares the role changes in this file.
 
 pub(crate) mod deferred_offset_queries;
 pub(crate) mod metadata;
@@ -313,7 +316,8 @@ fn extent(turn: &Turn) -> LogExtent {
     LogExtent { end, durable: turn.durable_offset(), has_disk_space: turn.view.has_disk_space() }
 }
 
-/// Rejects a request that needs the leader, unless this broker is certain to be the only leader. Also applies
+/// Rejects a request that needs the leader, unless this broker is certain to be the only leader. Such requests are
+/// sends, sent-back messages (`GiveBack`), topic and group changes (`Tables`) and queue locks. Also applies
 /// backpressure if too many appends are uncommitted.
 pub(in crate::broker) fn check_leadership(
     catalogue: &Catalogue,

@@ -1,5 +1,8 @@
 //! Handlers of the HA admin requests EXCHANGE_BROKER_HA_INFO (906), GET_BROKER_HA_STATUS (907),
 //! RESET_MASTER_FLUSH_OFFSET (908) and GET_BROKER_EPOCH_CACHE (1007) (Java: `AdminBrokerProcessor`).
+//!
+//! `Leadership` is the broker's HA state, on masters and slaves alike. `Turn` is the context of the current batch of
+//! events: time, configuration, role and a view of the store.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
@@ -112,7 +115,9 @@ impl Leadership {
 }
 
 /// Handles EXCHANGE_BROKER_HA_INFO (906). A master responds with its addresses. A slave that receives the addresses of
-/// a returning master starts to replicate from it.
+/// a returning master starts to replicate from it, except in DLedger and Controller mode, where an election decides the
+/// master. In Controller mode, the request also carries a "greeting": extra fields that only mqcontainer replicas
+/// exchange.
 pub(crate) fn exchange_ha_info(
     leadership: &mut Leadership,
     responses: &mut PendingResponses,

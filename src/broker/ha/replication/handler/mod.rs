@@ -3,6 +3,10 @@
 //!
 //! This file serves all HA modes, so "leader" means a master or a DLedger leader, and "follower" means any broker that
 //! replicates from it. `Dialect::Ours` is mqcontainer's replication protocol, which carries epochs, unlike Java's.
+//!
+//! `Core` is the state of the whole broker, `Leadership` is its HA state in any role, and `Turn` is the context of the
+//! current batch of events. `replica()` is set only in Controller mode, and `log.member` only in DLedger mode. Queue
+//! ends are the max offsets of queues whose messages expired before a follower could receive them.
 
 pub(crate) mod admin;
 pub mod slave;

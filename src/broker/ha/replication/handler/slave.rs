@@ -61,7 +61,8 @@ pub struct LocalLog {
     pub confirmed: PhysicalOffset,
     /// The store times of the oldest and the newest message that the truncation would remove.
     pub truncated_times: Option<(Millis, Millis)>,
-    /// The leader's log position when it reported the max offsets of its queues, if that report is saved on disk.
+    /// The leader's commit log offset when it reported the max offsets of its queues (the "queue ends"), if that report
+    /// is saved on disk.
     pub queue_ends_position: Option<PhysicalOffset>,
 }
 
@@ -115,8 +116,8 @@ impl Core {
                 ReplicationDecision::Refuse("a master never truncates its commit log")
             }
             ReplicationRequest::Truncate { .. } if self.ha.log.member.is_some() => ReplicationDecision::Truncate,
-            // This applies only if the local log has no epoch later than the master's. Otherwise the Controller did not
-            // consider this log when it elected the master.
+            // In Controller mode, the elected master's log wins. This applies only if the local log has no epoch later
+            // than the master's. Otherwise the Controller did not consider this log when it elected the master.
             ReplicationRequest::Truncate { to }
                 if self.ha.replica().is_some_and(|replica| replica.term() >= self.ha.newest_epoch()) =>
             {

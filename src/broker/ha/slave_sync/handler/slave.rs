@@ -1,4 +1,8 @@
 //! The slave side of metadata sync: adopts the tables fetched from the master.
+//!
+//! `Core` is the state of the whole broker, and `Leadership` is its HA state in any role. A table's `state_version` is
+//! a commit log offset in DLedger mode (`log.member` is set), and the master epoch in Controller mode (`replica()` is
+//! set).
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
@@ -59,8 +63,8 @@ impl Core {
             // pre-online phase.
             Fetched::ConsumerOffsets(_) | Fetched::DelayOffsets(_) if self.ha.group.is_acting() => {}
             Fetched::ConsumerOffsets(offsets) => {
-                // Save an offset reset at once. After a crash, the higher offsets in the old file would make this
-                // broker skip messages as a master.
+                // A "rewind" is an offset reset. Save it at once: after a crash, the higher offsets in the old file
+                // would make this broker skip messages as a master.
                 if self.consumption.offsets.lacks_rewinds_of(&offsets) {
                     self.responses.metadata_writes.save_offsets_now(self.turn.time.steady, &self.turn.config);
                 }

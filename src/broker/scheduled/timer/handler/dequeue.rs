@@ -2,7 +2,9 @@
 //!
 //! A master appends the messages to its commit log between two *progress records*, which say which timers have been
 //! delivered before and after the batch. A slave acting as master forwards the messages to other masters, which
-//! RocketMQ calls an *escape*.
+//! RocketMQ calls an *escape*. A timer is *requeued* if it is appended to the timer topic again to keep waiting, so
+//! that retention can delete its old file. `leadership` is the broker's replication state, and `turn` is the context
+//! that all handlers share.
 
 use std::sync::Arc;
 
@@ -79,7 +81,8 @@ impl Core {
     }
 }
 
-/// Returns how this broker delivers timers, or `None` if it cannot start a batch now.
+/// Updates the timer delivery mode for the broker's current role. Returns that mode, or `None` if the broker cannot
+/// start a batch now.
 pub(crate) fn timer_delivery(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) -> Option<Delivery> {
     let mode =
         leadership.is_delivering(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });

@@ -1,5 +1,7 @@
 //! Timer requests from other members of the broker group: GET_TIMER_CHECK_POINT (60) and GET_TIMER_METRICS (61) (Java:
 //! `AdminBrokerProcessor.getTimerCheckPoint`).
+//!
+//! `turn` is the context that all handlers share (time and a view of the store), and `catalogue` holds the topic table.
 
 pub(crate) mod dequeue;
 pub mod recall;

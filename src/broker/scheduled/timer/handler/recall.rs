@@ -62,7 +62,8 @@ pub enum TimerStatus {
     Delivered,
 }
 
-/// Returns the recall handle for the producer of a timer in this slot, or `None` for a consumer's retry message.
+/// Returns the recall handle for the producer of a timer in this slot, or `None` for a consumer's retry message. The
+/// handle's time is the slot's start plus 1 ms.
 pub(crate) fn handle(turn: &Turn, topic: &str, slot: Millis, unique_key: &str) -> Option<Box<str>> {
     let (broker, time) = (turn.identity.name.clone(), slot.plus(1));
     let handle = RecallHandle { topic: topic.to_owned(), broker, time, unique_key: unique_key.to_owned() };
@@ -169,8 +170,8 @@ fn validate_request(catalogue: &Catalogue, turn: &Turn, header: &RecallRequest<'
 }
 
 impl Recall {
-    /// Returns the timer's slot as given by the handle. It is not recomputed, because `timerPrecisionMs` may have
-    /// changed.
+    /// Returns the timer's slot as given by the handle, whose time is the slot's start plus 1 ms. It is not recomputed,
+    /// because `timerPrecisionMs` may have changed.
     fn slot(&self) -> Millis {
         self.handle.time.plus(-1)
     }

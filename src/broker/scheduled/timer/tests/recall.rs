@@ -1,6 +1,7 @@
 //! Tests that an acknowledged recall stays in effect and that repeating it changes nothing.
 //!
-//! Response code 0 is SUCCESS. `bodies` concatenates the message bodies of a topic, and `wait` takes seconds.
+//! Response code 0 is SUCCESS. Each timer has a one-letter body, and `bodies` concatenates the bodies that were
+//! delivered to a topic.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ fn send_timer(broker: &mut TestBroker, body: &str, millis: &str) -> Command {
     command(request::RECALL_MESSAGE, &[("topic", "t"), ("recallHandle", sent.ext.get("recallHandle").unwrap())], "")
 }
 
-/// Sends the requests so that the broker handles them in one batch, and returns their response codes.
+/// Sends the requests so that the broker handles them in one batch (`true` allows the send fast path), and returns
+/// their response codes.
 fn response_codes(broker: &mut TestBroker, requests: &[&Command]) -> Vec<i32> {
     broker.send_together(&requests.iter().copied().cloned().collect::<Vec<_>>(), true);
     broker.replies.drain(..).map(|(_, response)| response.code).collect()
