@@ -63,10 +63,10 @@ impl LocalMasters {
     }
 
     /// Records that a broker accepts replication links or has come online. Brokers other than masters are ignored.
-    pub(crate) fn register(&self, broker: &config::Broker, bind: IpAddr, local_link: &LocalLink, is_online: bool) {
+    pub(crate) fn register(&self, broker: &config::Broker, bind_ip: IpAddr, local_link: &LocalLink, is_online: bool) {
         if is_master(broker) {
             let master = LocalMaster {
-                upstream: local_upstream(broker, bind, local_link),
+                upstream: local_upstream(broker, bind_ip, local_link),
                 advertised: [broker.client_endpoint(), broker.ha_endpoint()],
                 is_online,
             };
@@ -118,12 +118,12 @@ pub(crate) fn upstream(
     broker: &config::Broker,
     local_master: Option<&LocalMaster>,
     reported: Option<Upstream>,
-    known: Upstream,
+    current: Upstream,
 ) -> Upstream {
     if is_master(broker) || broker.is_elected() {
-        return known;
+        return current;
     }
-    let mut upstream = choose(local_master, reported, known, broker.group.acting_master);
+    let mut upstream = choose_upstream(local_master, reported, current, broker.group.acting_master);
     if let Some(configured) = &broker.replication.master_ha_address {
         upstream.ha_address = Some(configured.clone());
         upstream.local_link = None;
@@ -134,10 +134,10 @@ pub(crate) fn upstream(
 /// Chooses among the sources in the order given in the module comment. A local link is kept only while it leads to a
 /// broker of this process. In acting-master mode a stopped local master is forgotten entirely: it returns through the
 /// pre-online phase and catches up from its slaves before they replicate from it again.
-fn choose(
+fn choose_upstream(
     local_master: Option<&LocalMaster>,
     reported: Option<Upstream>,
-    known: Upstream,
+    current: Upstream,
     acting_master: bool,
 ) -> Upstream {
     if let Some(master) = local_master.filter(|master| master.is_online) {
@@ -146,11 +146,11 @@ fn choose(
     let has_ended = |local_link: &LocalLink| {
         local_master.is_none_or(|master| master.upstream.local_link.as_ref() != Some(local_link))
     };
-    let known = match &known.local_link {
+    let current = match &current.local_link {
         Some(local_link) if acting_master && has_ended(local_link) => Upstream::default(),
-        _ => Upstream { local_link: None, ..known },
+        _ => Upstream { local_link: None, ..current },
     };
-    let upstream = reported.unwrap_or(known);
+    let upstream = reported.unwrap_or(current);
     match local_master.filter(|master| master.has_address(&upstream)) {
         Some(master) => master.upstream.clone(),
         None => upstream,
@@ -169,9 +169,9 @@ fn group_key(identity: &BrokerIdentity) -> (String, String) {
 
 /// Returns the addresses at which this process reaches one of its own brokers; `brokerIP1` may be reachable only from
 /// outside.
-fn local_upstream(broker: &config::Broker, bind: IpAddr, local_link: &LocalLink) -> Upstream {
+fn local_upstream(broker: &config::Broker, bind_ip: IpAddr, local_link: &LocalLink) -> Upstream {
     let endpoint = |advertised: IpAddr, port| {
-        let ip = if bind.is_unspecified() { advertised } else { bind };
+        let ip = if bind_ip.is_unspecified() { advertised } else { bind_ip };
         Some(SocketAddr::new(ip, port).to_string())
     };
     Upstream {
@@ -199,7 +199,7 @@ mod tests {
     fn online_local_master_is_preferred_over_name_server_and_last_known_master() {
         let local_link = LocalLink::new().0;
         let check = |local_master: Option<LocalMaster>, reported: Option<&str>, known: Upstream, expected: Upstream| {
-            assert_eq!(choose(local_master.as_ref(), reported.map(upstream), known, true), expected);
+            assert_eq!(choose_upstream(local_master.as_ref(), reported.map(upstream), known, true), expected);
         };
         let with_local_link = |name| Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
         let online = || Some(master("beside", &local_link, true));
@@ -222,7 +222,7 @@ mod tests {
     fn stopped_local_master_is_forgotten_in_acting_master_mode() {
         let check = |local_master: Option<LocalMaster>, acting_master: bool, expected: Upstream| {
             let known = Upstream { local_link: Some(LocalLink::new().0), ..upstream("beside") };
-            assert_eq!(choose(local_master.as_ref(), None, known, acting_master), expected);
+            assert_eq!(choose_upstream(local_master.as_ref(), None, known, acting_master), expected);
         };
         check(None, false, upstream("beside"));
         check(None, true, Upstream::default());

@@ -26,7 +26,7 @@ pub(super) struct BrokerDeclarations {
     /// Location of `brokerConfigPaths`, if it is set.
     config_paths_location: Option<SourceLocation>,
     /// Whether the file is a Java container's properties file rather than TOML.
-    is_java: bool,
+    is_java_file: bool,
     brokers: BTreeMap<BrokerIdentity, BrokerDeclaration>,
 }
 
@@ -50,7 +50,7 @@ impl BrokerDeclarations {
         BrokerDeclarations {
             file: Arc::clone(&start.file),
             config_paths_location: paths,
-            is_java,
+            is_java_file: is_java,
             brokers: BTreeMap::new(),
         }
     }
@@ -93,7 +93,7 @@ impl Config {
     pub fn describe_add_persistence(&self, broker: &BrokerIdentity, conf: &Path, store: &Path) -> String {
         let declarations = &self.declarations;
         let Some(declaration) = declarations.brokers.get(broker) else {
-            let remedy = match declarations.is_java {
+            let remedy = match declarations.is_java_file {
                 true => {
                     let location = declarations
                         .config_paths_location

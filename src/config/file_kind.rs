@@ -20,28 +20,28 @@ pub fn is_toml(file: &Path, text: &str) -> bool {
 /// # Errors
 /// Fails if the keys match no component or several. The message names the key that identifies each candidate.
 pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
-    const KINDS: [Section; 3] = [Section::Container, Section::Broker, Section::Namesrv];
+    const CANDIDATE_SECTIONS: [Section; 3] = [Section::Container, Section::Broker, Section::Namesrv];
     let is_exclusive_to = |section: Section, name: &str| {
-        section.knows(name) && KINDS.into_iter().all(|other| other == section || !other.knows(name))
+        section.knows(name) && CANDIDATE_SECTIONS.into_iter().all(|other| other == section || !other.knows(name))
     };
     let has_exclusive_key = |section: &Section| table.entries.iter().any(|entry| is_exclusive_to(*section, &entry.key));
     // The Controller needs separate handling, because its keys overlap with the others. A NameServer's file may contain
     // Controller keys, and some Controller keys are also NameServer or broker keys.
     let is_controller_key = |name: &str| Section::Controller.knows(name);
     let names = || table.entries.iter().map(|entry| entry.key.as_str());
-    if names().any(|name| is_controller_key(name) && !KINDS.iter().any(|kind| kind.knows(name))) {
+    if names().any(|name| is_controller_key(name) && !CANDIDATE_SECTIONS.iter().any(|kind| kind.knows(name))) {
         let has_non_controller_key =
             |kind: &Section| names().any(|name| is_exclusive_to(*kind, name) && !is_controller_key(name));
-        match KINDS.into_iter().filter(has_non_controller_key).collect::<Vec<_>>().as_slice() {
+        match CANDIDATE_SECTIONS.into_iter().filter(has_non_controller_key).collect::<Vec<_>>().as_slice() {
             [] => return Ok(Section::Controller),
             [kind] => return Ok(*kind),
             _ => {}
         }
     }
-    match KINDS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {
+    match CANDIDATE_SECTIONS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {
         [section] => Ok(*section),
         others => {
-            let names = if others.is_empty() { KINDS.as_slice() } else { others };
+            let names = if others.is_empty() { CANDIDATE_SECTIONS.as_slice() } else { others };
             let mut kinds = names.iter().map(|section| kind(*section)).collect::<Vec<_>>().join(", or ");
             if others.is_empty() {
                 kinds = format!("{kinds}, or {}", kind(Section::Controller));

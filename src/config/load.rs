@@ -49,9 +49,9 @@ impl Config {
             let document = document_from_properties(read_properties(&file, &text));
             document.map_err(|error| diagnostics.errors.push(error)).ok()
         };
-        let start = SourceLocation { file, line: 1 };
+        let file_start = SourceLocation { file, line: 1 };
         let document = document.map(controller::split_from_namesrv);
-        let config = document.and_then(|document| build(&start, &document, host_env, &mut diagnostics));
+        let config = document.and_then(|document| build(&file_start, &document, host_env, &mut diagnostics));
         let config = diagnostics.errors.into_result(config)?;
         Ok((config, diagnostics.warnings))
     }
@@ -68,7 +68,7 @@ impl Config {
         let broker = source.and_then(|source| build_broker(&source, &self.defaults, host_env, &mut diagnostics));
         let broker = diagnostics.errors.into_result(broker)?;
         let new = std::slice::from_ref(&broker);
-        warn_other_name_servers(&self.container, new, &mut diagnostics.warnings);
+        warn_overridden_name_servers(&self.container, new, &mut diagnostics.warnings);
         warn_unreachable(&self.container, new, &mut diagnostics.warnings);
         Ok((broker, diagnostics.warnings))
     }
@@ -130,18 +130,18 @@ pub(super) fn document_from_properties(table: RawTable) -> Result<Document, Erro
 /// Builds the configuration and adds all problems to `diagnostics`. Returns `None` if a part that others depend on is
 /// invalid.
 fn build(
-    start: &SourceLocation,
+    file_start: &SourceLocation,
     document: &Document,
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) -> Option<Config> {
     let defaults = document.defaults.as_ref().map_or_else(Vec::new, |table| table.entries.clone());
-    let process = build_process(start, document, host_env, diagnostics);
+    let process = build_process(file_start, document, host_env, diagnostics);
     let sources = broker_sources(document, process.as_ref(), host_env, diagnostics);
     if sources.is_empty() {
-        check_unused_defaults(start, &defaults, host_env, diagnostics);
+        check_unused_defaults(file_start, &defaults, host_env, diagnostics);
     }
-    let mut declarations = BrokerDeclarations::new(start, document);
+    let mut declarations = BrokerDeclarations::new(file_start, document);
     let brokers: Vec<Broker> = sources
         .iter()
         .filter_map(|source| {
@@ -163,7 +163,7 @@ fn build(
     {
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
-    warn_other_name_servers(&container, &brokers, &mut diagnostics.warnings);
+    warn_overridden_name_servers(&container, &brokers, &mut diagnostics.warnings);
     let http = build_http(document, diagnostics);
     let proxy = document.proxy.as_ref().and_then(|table| proxy::build(table, &container, host_env, diagnostics));
     if proxy::is_standalone(document) {
@@ -181,7 +181,7 @@ fn build(
         || document.standalone_broker.is_some()
         || !config.container.values.list("brokerConfigPaths").is_empty();
     if !declares_brokers && document.proxy.is_none() && config.namesrv.is_none() && document.controller.is_none() {
-        let file = start.file.display().to_string();
+        let file = file_start.file.display().to_string();
         let is_java_container_file = document.container.as_ref().is_some_and(is_properties_file);
         let missing = if is_java_container_file {
             "name the file of a broker in brokerConfigPaths"
@@ -202,14 +202,14 @@ fn is_properties_file(table: &RawTable) -> bool {
 type ProcessConfig = (Values, Option<Namesrv>);
 
 fn build_process(
-    start: &SourceLocation,
+    file_start: &SourceLocation,
     document: &Document,
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) -> Option<ProcessConfig> {
     let (location, entries) = match &document.container {
         Some(table) => (&table.location, table.entries.as_slice()),
-        None => (start, [].as_slice()),
+        None => (file_start, [].as_slice()),
     };
     let mut values =
         resolve(Section::Container, location, entries, |key, _| container_default(key, host_env), diagnostics)?;
@@ -279,7 +279,7 @@ fn namesrv_addrs(
 }
 
 /// Warns about brokers whose own `namesrvAddr` is overridden by the container's.
-fn warn_other_name_servers(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
+fn warn_overridden_name_servers(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
     const WARNING: &str = "ignored: the container's NameServers apply to all its brokers";
     for broker in brokers.iter().filter(|broker| broker.values.is_set(NAMESRV_ADDR)) {
         if broker.values.list(NAMESRV_ADDR) != container.namesrv_addrs {
@@ -335,7 +335,7 @@ fn broker_sources(
 ) -> Vec<BrokerSource> {
     let tables = document.brokers.iter();
     let mut sources: Vec<BrokerSource> =
-        tables.filter_map(|table| broker_table(table, host_env, diagnostics)).collect();
+        tables.filter_map(|table| source_from_broker_table(table, host_env, diagnostics)).collect();
     if let Some(table) = &document.standalone_broker {
         sources.push(BrokerSource::from_conf(table.clone(), table.location.clone(), table.location.file.to_path_buf()));
     }
@@ -351,7 +351,11 @@ fn broker_sources(
 }
 
 /// Merges a `[[broker]]` table with its `include` file. Returns `None` if that file cannot be read.
-fn broker_table(table: &RawTable, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<BrokerSource> {
+fn source_from_broker_table(
+    table: &RawTable,
+    host_env: &HostEnv,
+    diagnostics: &mut Diagnostics,
+) -> Option<BrokerSource> {
     let (include, inline_entries): (Vec<&RawEntry>, Vec<&RawEntry>) =
         table.entries.iter().partition(|entry| entry.key == INCLUDE);
     let (location, declared_at) = (table.location.clone(), table.location.clone());
@@ -435,7 +439,7 @@ fn build_broker(
 /// Validates `[defaults]` with a placeholder broker when no broker is configured, so that mistakes are reported before
 /// the first ADD_BROKER.
 fn check_unused_defaults(
-    start: &SourceLocation,
+    file_start: &SourceLocation,
     defaults: &[RawEntry],
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
@@ -443,12 +447,12 @@ fn check_unused_defaults(
     let name = RawEntry {
         key: "brokerName".to_owned(),
         value: RawValue::Text("broker".to_owned()),
-        location: start.clone(),
+        location: file_start.clone(),
         properties: None,
     };
     let source = BrokerSource {
-        location: start.clone(),
-        declared_at: start.clone(),
+        location: file_start.clone(),
+        declared_at: file_start.clone(),
         entries: vec![name],
         origin: None,
         has_inline_keys: true,

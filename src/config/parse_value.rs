@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Maximum length of a cluster or broker name. It is Java's limit for topic names, because these names also become
 /// topics.
-const NAME_MAX: usize = 127;
+const NAME_LENGTH_MAX: usize = 127;
 
 impl Kind {
     /// Parses `raw` as this kind. Returns `None` if it has the wrong type or is out of range.
@@ -151,7 +151,7 @@ fn host(text: &str) -> Option<Value> {
 
 fn is_name(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "_-.|%".contains(c);
-    !text.is_empty() && text.len() <= NAME_MAX && text.chars().all(allowed)
+    !text.is_empty() && text.len() <= NAME_LENGTH_MAX && text.chars().all(allowed)
 }
 
 fn hours(text: &str) -> Option<Value> {

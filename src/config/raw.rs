@@ -106,7 +106,7 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
     let (root, parse_errors) = DeTable::parse_recoverable(text);
     if !parse_errors.is_empty() {
         // Stop here: checking what the parser recovered after a syntax error would only produce spurious errors.
-        errors.0.extend(parse_errors.iter().map(|parse_error| source.syntax(parse_error)));
+        errors.0.extend(parse_errors.iter().map(|parse_error| source.syntax_error(parse_error)));
         return None;
     }
     let mut document = Document::default();
@@ -119,7 +119,7 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
             "controller" => &mut document.controller,
             "defaults" => &mut document.defaults,
             "broker" => {
-                document.brokers = source.brokers(name, value, errors);
+                document.brokers = source.broker_tables(name, value, errors);
                 continue;
             }
             unknown => {
@@ -133,7 +133,7 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
         };
         match value.get_ref() {
             DeValue::Table(table) => *slot = Some(source.table(name.span().start, table)),
-            _ => errors.push(source.wrong_form(name, "a table in square brackets")),
+            _ => errors.push(source.wrong_form_error(name, "a table in square brackets")),
         }
     }
     Some(document)
@@ -155,18 +155,18 @@ impl TomlSource<'_> {
         SourceLocation { file: self.file.clone(), line: line_number_at(self.text.as_bytes(), offset) }
     }
 
-    fn syntax(&self, parse_error: &toml::de::Error) -> Error {
+    fn syntax_error(&self, parse_error: &toml::de::Error) -> Error {
         Error::Syntax {
             place: self.location(parse_error.span().map_or(0, |span| span.start)),
             message: parse_error.message().to_owned(),
         }
     }
 
-    fn wrong_form(&self, name: &Spanned<DeString<'_>>, expected: &'static str) -> Error {
+    fn wrong_form_error(&self, name: &Spanned<DeString<'_>>, expected: &'static str) -> Error {
         Error::WrongForm { place: self.location(name.span().start), name: name.get_ref().to_string(), expected }
     }
 
-    fn brokers(
+    fn broker_tables(
         &self,
         name: &Spanned<DeString<'_>>,
         value: &Spanned<DeValue<'_>>,
@@ -174,7 +174,7 @@ impl TomlSource<'_> {
     ) -> Vec<RawTable> {
         const FORM: &str = "[[broker]], once for each broker";
         let Some(array) = value.get_ref().as_array() else {
-            errors.push(self.wrong_form(name, FORM));
+            errors.push(self.wrong_form_error(name, FORM));
             return Vec::new();
         };
         let tables: Vec<RawTable> = array
@@ -185,7 +185,7 @@ impl TomlSource<'_> {
             })
             .collect();
         if tables.len() < array.len() {
-            errors.push(self.wrong_form(name, FORM));
+            errors.push(self.wrong_form_error(name, FORM));
         }
         tables
     }

@@ -113,7 +113,7 @@ pub fn ignored_keys() -> String {
     out.push_str(UNIMPLEMENTED_SECTION);
     for section in [Section::Container, Section::Namesrv, Section::Broker, Section::Proxy, Section::Controller] {
         push(&mut out, format_args!("\n### {}\n\n", heading(section)));
-        push_names(&mut out, section);
+        push_unimplemented_keys(&mut out, section);
     }
     out
 }
@@ -148,7 +148,7 @@ fn code_span(text: &str) -> String {
 }
 
 /// Appends the section's unimplemented Java keys, sorted and wrapped so that they take a few lines instead of hundreds.
-fn push_names(out: &mut String, section: Section) {
+fn push_unimplemented_keys(out: &mut String, section: Section) {
     const WIDTH: usize = 118;
     let mut names: Vec<&str> = section.known_to_java().collect();
     names.sort();

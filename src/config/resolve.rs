@@ -31,7 +31,7 @@ pub fn resolve<'a>(
     computed: impl Fn(&str, &Values) -> Option<Value>,
     diagnostics: &mut Diagnostics,
 ) -> Option<Values> {
-    let given = classify(section, layers, diagnostics);
+    let given = select_implemented_entries(section, layers, diagnostics);
     let errors_before = diagnostics.errors.0.len();
     let substitutions = Substitutions::new(section, &given);
     let mut values = Values { section, location: location.clone(), entries: BTreeMap::new() };
@@ -63,7 +63,7 @@ pub fn resolve<'a>(
 }
 
 /// Returns the last entry for each implemented key, and reports the other keys in `diagnostics`.
-fn classify<'a>(
+fn select_implemented_entries<'a>(
     section: Section,
     layers: impl IntoIterator<Item = &'a RawEntry>,
     diagnostics: &mut Diagnostics,
@@ -130,14 +130,14 @@ fn resolve_entry(
     key: &'static Key,
     given: Option<&RawEntry>,
     substitutions: &Substitutions,
-    table: &SourceLocation,
+    table_location: &SourceLocation,
     section: Section,
 ) -> Result<(Entry, bool), Error> {
     let Some(entry) = given else {
         return match key.default {
             Default::Value(text) => Ok((Entry { value: default_value(key, text), location: None }, false)),
             Default::Computed(_) | Default::Required => {
-                Err(Error::Missing { place: table.clone(), key: key.name, section: section.title() })
+                Err(Error::Missing { place: table_location.clone(), key: key.name, section: section.title() })
             }
         };
     };

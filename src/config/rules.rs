@@ -261,7 +261,7 @@ pub fn check_neighbours<'a>(
         check_directories(&config.current_dir, other, new, errors);
     }
     for claim in broker_ports(new, bind) {
-        check_claim(&ports, &claim, errors);
+        check_port_is_free(&ports, &claim, errors);
         ports.push(claim);
     }
 }
@@ -295,7 +295,7 @@ fn check_group_consistency(other: &Broker, new: &Broker, errors: &mut Errors) {
 pub fn check_process_ports(config: &Config, errors: &mut Errors) {
     let mut ports = Vec::new();
     for claim in process_ports(config) {
-        check_claim(&ports, &claim, errors);
+        check_port_is_free(&ports, &claim, errors);
         ports.push(claim);
     }
 }
@@ -308,7 +308,7 @@ struct PortClaim {
     location: SourceLocation,
 }
 
-fn check_claim(taken: &[PortClaim], claim: &PortClaim, errors: &mut Errors) {
+fn check_port_is_free(taken: &[PortClaim], claim: &PortClaim, errors: &mut Errors) {
     let collides = |other: &&PortClaim| {
         let same_ip = other.ip == claim.ip || other.ip.is_unspecified() || claim.ip.is_unspecified();
         other.port == claim.port && same_ip

@@ -11,25 +11,25 @@ pub fn summary(config: &Config) -> String {
     let (main, fast) = (container.ports.main, container.ports.fast);
     let mut out = String::new();
     if container.ports.are_open() {
-        write_line(&mut out, "container", &format!("{}:{main} and {fast}", container.bind));
+        write_labeled_line(&mut out, "container", &format!("{}:{main} and {fast}", container.bind));
     }
     if let Some(namesrv) = &config.namesrv {
-        write_line(&mut out, "namesrv", &format!("{}:{}", namesrv.bind, namesrv.port));
+        write_labeled_line(&mut out, "namesrv", &format!("{}:{}", namesrv.bind, namesrv.port));
     }
     if let Some(controller) = &config.controller {
-        write_line(
+        write_labeled_line(
             &mut out,
             "controller",
             &format!("{}:{}, {}", controller.bind, controller.port(), controller.display_name()),
         );
     }
     if let Some(http) = &config.http {
-        write_line(&mut out, "http", &http.listen.to_string());
+        write_labeled_line(&mut out, "http", &http.listen.to_string());
     }
     if let Some(proxy) = &config.proxy {
-        write_line(&mut out, "proxy", &format!("{}:{} (gRPC)", proxy.bind, proxy.grpc_port));
+        write_labeled_line(&mut out, "proxy", &format!("{}:{} (gRPC)", proxy.bind, proxy.grpc_port));
         if proxy.remoting_port != 0 {
-            write_line(&mut out, "proxy", &format!("{}:{} (remoting)", proxy.bind, proxy.remoting_port));
+            write_labeled_line(&mut out, "proxy", &format!("{}:{} (remoting)", proxy.bind, proxy.remoting_port));
         }
     }
     let registration = match container.namesrv_addrs.as_slice() {
@@ -40,9 +40,9 @@ pub fn summary(config: &Config) -> String {
     match config.proxy.as_ref().filter(|_| config.brokers.is_empty() && !container.ports.are_open()) {
         Some(proxy) => {
             let addrs = if proxy.namesrv_addrs.is_empty() { &container.namesrv_addrs } else { &proxy.namesrv_addrs };
-            write_line(&mut out, "routes", &format!("from {}", addrs.join(" and ")));
+            write_labeled_line(&mut out, "routes", &format!("from {}", addrs.join(" and ")));
         }
-        None => write_line(&mut out, "registers", &registration),
+        None => write_labeled_line(&mut out, "registers", &registration),
     }
     if config.brokers.is_empty() {
         return out;
@@ -54,7 +54,7 @@ pub fn summary(config: &Config) -> String {
     out
 }
 
-fn write_line(out: &mut String, name: &str, value: &str) {
+fn write_labeled_line(out: &mut String, name: &str, value: &str) {
     let result = writeln!(out, "{name:<11} {value}");
     debug_assert!(result.is_ok(), "writing into a String does not fail");
 }

@@ -97,7 +97,7 @@ pub fn rewrite(text: &str, file: &Path, changes: &[Change]) -> String {
         .fold(text.to_owned(), |text, change| with_value(&text, change.key, &change.to))
 }
 
-fn update(values: &Values, text: &str, origin: Option<&Path>) -> Result<(Values, Vec<Change>), Errors> {
+fn update(values: &Values, text: &str, conf_file: Option<&Path>) -> Result<(Values, Vec<Change>), Errors> {
     let request = read_properties(&Path::new("request").into(), text).entries;
     let blacklist = values.list("configBlackList");
     let is_blacklisted = |key: &str| ALWAYS_BLACKLISTED.contains(&key) || blacklist.iter().any(|name| name == key);
@@ -109,7 +109,7 @@ fn update(values: &Values, text: &str, origin: Option<&Path>) -> Result<(Values,
     let mut changes = Vec::new();
     let mut errors = Errors::default();
     for entry in &request {
-        match change(values, entry, origin) {
+        match change(values, entry, conf_file) {
             Ok(None) => {}
             Ok(Some((change, entry))) => {
                 new.entries.insert(change.key, entry);
@@ -122,7 +122,7 @@ fn update(values: &Values, text: &str, origin: Option<&Path>) -> Result<(Values,
 }
 
 /// Validates one requested change. Returns `None` if the key already has that value.
-fn change(values: &Values, request: &RawEntry, origin: Option<&Path>) -> Result<Option<(Change, Entry)>, Error> {
+fn change(values: &Values, request: &RawEntry, conf_file: Option<&Path>) -> Result<Option<(Change, Entry)>, Error> {
     let section = values.section;
     let name = request.key.as_str();
     let Some(key) = section.key(name) else {
@@ -157,18 +157,18 @@ fn change(values: &Values, request: &RawEntry, origin: Option<&Path>) -> Result<
     if !key.reloadable {
         return Err(Error::NotReloadable {
             key: name.to_owned(),
-            file: origin.unwrap_or(&location.file).display().to_string(),
+            file: conf_file.unwrap_or(&location.file).display().to_string(),
         });
     }
     let set_at = old.and_then(|old| old.location.clone());
     // A key that is set in container.toml is not written to the .conf file. A `[[broker]]` table would override the
     // written value, and the written value would unexpectedly override `[defaults]`.
-    let is_set_in_origin = |origin: &&Path| set_at.as_ref().is_none_or(|location| *location.file == **origin);
+    let is_set_in_origin = |conf_file: &&Path| set_at.as_ref().is_none_or(|location| *location.file == **conf_file);
     let change = Change {
         key: key.name,
         from: old.map_or_else(String::new, |old| old.value.to_string()),
         to: value.to_string(),
-        file: origin.filter(is_set_in_origin).map(Path::to_owned),
+        file: conf_file.filter(is_set_in_origin).map(Path::to_owned),
     };
     Ok(Some((change, Entry { value, location: set_at })))
 }

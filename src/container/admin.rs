@@ -59,9 +59,9 @@ struct AdminState {
     host_env: Arc<HostEnv>,
     env: Env,
     owner: Arc<str>,
-    io_share: crate::env::PoolShare,
+    config_read_pool: crate::env::PoolShare,
     changes_in_progress: AtomicUsize,
-    current: Mutex<CurrentConfig>,
+    current_config: Mutex<CurrentConfig>,
 }
 
 /// The current `[container]` settings. Updates are not persisted and last until the process exits.
@@ -88,9 +88,9 @@ impl AdminService {
                 host_env,
                 env: env.clone(),
                 owner: super::OWNER.into(),
-                io_share: env.pool.share(1, READS_MAX),
+                config_read_pool: env.pool.share(1, READS_MAX),
                 changes_in_progress: AtomicUsize::new(0),
-                current: Mutex::new(CurrentConfig { container, version }),
+                current_config: Mutex::new(CurrentConfig { container, version }),
             }),
         }
     }
@@ -150,7 +150,7 @@ impl AdminState {
     async fn read_broker_config(&self, path: PathBuf) -> Result<config::Broker, Error> {
         let (config, host_env) = (Arc::clone(&self.config), Arc::clone(&self.host_env));
         let config_path = path.clone();
-        let read = self.io_share.run(move || config.broker_from_conf(&path, &host_env)).await;
+        let read = self.config_read_pool.run(move || config.broker_from_conf(&path, &host_env)).await;
         let unreadable = |reason| Error::Unreadable { path: config_path.clone(), reason };
         match read {
             Ok(Ok((broker, warnings))) => {
@@ -185,12 +185,12 @@ impl AdminState {
     /// edited since startup. Falls back to the startup configuration if that fails.
     async fn config_at_next_start(&self) -> Arc<Config> {
         let (config, host_env) = (Arc::clone(&self.config), Arc::clone(&self.host_env));
-        let read = self.io_share.run(move || config.reload(&host_env)).await;
+        let read = self.config_read_pool.run(move || config.reload(&host_env)).await;
         read.ok().flatten().map_or_else(|| Arc::clone(&self.config), Arc::new)
     }
 
     fn get_config(&self) -> Command {
-        let current = self.current();
+        let current = self.current_config();
         let body = config::properties_text(&current.container.effective());
         let mut response = Command { body: body.into_bytes().into(), ..success() };
         response.ext.set("version", current.version_text());
@@ -202,7 +202,7 @@ impl AdminState {
         let body = command.body.to_bytes();
         let text = std::str::from_utf8(&body).map_err(|_| Error::NotProperties)?;
         let (response, name_servers) = {
-            let mut current = self.current();
+            let mut current = self.current_config();
             let (container, changes) = current.container.update(text).map_err(Error::Config)?;
             if container.namesrv_addrs.is_empty() && !current.container.namesrv_addrs.is_empty() {
                 return Err(Error::NoNameServer);
@@ -222,8 +222,8 @@ impl AdminState {
         Ok(response)
     }
 
-    fn current(&self) -> MutexGuard<'_, CurrentConfig> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    fn current_config(&self) -> MutexGuard<'_, CurrentConfig> {
+        self.current_config.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -224,12 +224,12 @@ async fn start(config: Config, outside: HostEnv, env: &Env) -> Result<Container,
         None => None,
     };
 
-    let requests =
+    let admin_service =
         AdminService::new(supervisor.clone(), registrar.clone(), Arc::clone(&config), Arc::new(outside), env);
     let own_ports = config.container.ports;
     let admission = Admission::new(Port::Container, AdmissionLimits::default(), Arc::clone(&env.clock));
     let open = |port| {
-        let service: Arc<dyn Service> = Arc::new(requests.clone());
+        let service: Arc<dyn Service> = Arc::new(admin_service.clone());
         dispatch.open(&OWNER.into(), SocketAddr::new(config.container.bind, port), Some(&admission), service)
     };
     let ports = match own_ports.are_open() {
@@ -242,7 +242,7 @@ async fn start(config: Config, outside: HostEnv, env: &Env) -> Result<Container,
 
     supervisor.start_all();
     // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.
-    let scrape = Scraper::new(
+    let scraper = Scraper::new(
         supervisor.clone(),
         registrar.clone(),
         (dispatch.clone(), dledger_transport.clone()),
@@ -250,9 +250,9 @@ async fn start(config: Config, outside: HostEnv, env: &Env) -> Result<Container,
         &config,
         metrics,
     );
-    let scrape = scrape.with_proxy(proxy.as_ref().map(Proxy::metrics));
-    let scrape = scrape.with_controller(controller.as_ref().map(|(controller, _)| controller.clone()));
-    let routes = http::routes::ContainerRoutes::new(supervisor.clone(), registrar.clone(), env, scrape);
+    let scraper = scraper.with_proxy(proxy.as_ref().map(Proxy::metrics));
+    let scraper = scraper.with_controller(controller.as_ref().map(|(controller, _)| controller.clone()));
+    let routes = http::routes::ContainerRoutes::new(supervisor.clone(), registrar.clone(), env, scraper);
     let http = http.map(|bound| bound.serve(Arc::new(routes), &env.tasks));
     Ok(Container {
         supervisor,

@@ -45,7 +45,7 @@ pub(super) struct ElectionContext {
     pub(super) now: Moment,
     /// The last time at which a majority of the Controllers confirmed this leader. A lease that is granted now starts
     /// at this time.
-    pub(super) confirmed_at: Moment,
+    pub(super) majority_acked_at: Moment,
     /// Latest time at which a lease unknown to this leader can have started.
     pub(super) inherited_lease_start: Moment,
     /// Time at which a replica that has never sent a heartbeat is considered timed out.
@@ -65,8 +65,9 @@ impl Election<'_> {
     /// Replaces a failed master, or elects one if the group has none. Returns the time at which to check again.
     pub(super) fn supervise(&mut self) -> Option<Moment> {
         let Some(master) = self.group.master else { return self.elect_if_masterless() };
-        let is_unfit =
-            |id| self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.reports(|report| report.unfit));
+        let is_unfit = |id| {
+            self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.report_satisfies(|report| report.unfit))
+        };
         let has_fit_successor = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
         // A mqcontainer master that a Java Controller elected gets no lease until it is elected again.
         let lacks_lease = master.life.is_none()
@@ -74,7 +75,7 @@ impl Election<'_> {
         self.liveness.master_state.is_handing_over =
             self.liveness.master_state.is_handover_requested || has_fit_successor || lacks_lease;
         let (due, reason) = match self.departure_reason(master) {
-            Some(reason) => (self.await_fresh_heartbeats(master), reason),
+            Some(reason) => (self.request_fresh_heartbeats(master), reason),
             None if self.liveness.master_state.is_handing_over => {
                 (self.lease_end(master), "the master had to hand over")
             }
@@ -83,7 +84,7 @@ impl Election<'_> {
         if self.context.now < due {
             return Some(due);
         }
-        if let Some(successor) = self.best_in_sync().or_else(|| self.best_unclean()) {
+        if let Some(successor) = self.best_in_sync().or_else(|| self.best_unclean_candidate()) {
             self.elect(successor, reason);
             return self.group.master.map(|master| self.heartbeat_deadline(master));
         }
@@ -103,7 +104,7 @@ impl Election<'_> {
     /// Requests fresh heartbeats from the slaves of a killed master if they are needed, and returns the time until
     /// which the election waits for them. While messages are being written, older heartbeats report outdated log ends,
     /// so the replica that happened to report last would appear to have the longest log.
-    fn await_fresh_heartbeats(&mut self, master: Master) -> Moment {
+    fn request_fresh_heartbeats(&mut self, master: Master) -> Moment {
         let was_killed = self
             .liveness
             .heartbeats
@@ -131,7 +132,8 @@ impl Election<'_> {
         if self.group.in_sync.is_empty() {
             return self.run_first_election();
         }
-        let successor = self.best_in_sync().or_else(|| self.longest_log_in_sync()).or_else(|| self.best_unclean())?;
+        let successor =
+            self.best_in_sync().or_else(|| self.longest_log_in_sync()).or_else(|| self.best_unclean_candidate())?;
         self.elect(successor, "there was no master");
         self.group.master.map(|master| self.heartbeat_deadline(master))
     }
@@ -159,7 +161,7 @@ impl Election<'_> {
 
     /// Elects the replica that an operator has chosen, and returns true. While the current master may still write, only
     /// requests a handover and returns false.
-    pub(super) fn designate(&mut self, id: i64) -> Result<bool, Error> {
+    pub(super) fn elect_designated(&mut self, id: i64) -> Result<bool, Error> {
         let is_allowed =
             self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.elects_unclean;
         let is_eligible = is_allowed && self.candidates().any(|(other, _)| other == id);
@@ -180,7 +182,7 @@ impl Election<'_> {
     }
 
     /// Builds the response to a mqcontainer replica's heartbeat, renewing the lease if the replica is the master.
-    pub(super) fn lease_response(&mut self, id: i64, incarnation: i64) -> Command {
+    pub(super) fn renew_lease_and_respond(&mut self, id: i64, incarnation: i64) -> Command {
         let (now, hand_over) = (self.context.now, self.liveness.master_state.is_handing_over);
         let holder =
             self.group.master.filter(|master| master.id == id && master.life == Some(incarnation) && !hand_over);
@@ -192,7 +194,7 @@ impl Election<'_> {
         {
             replica.address.clone_from(&heartbeat.address);
         }
-        let until = holder.map(|master| self.context.confirmed_at.plus(master.lease_millis));
+        let until = holder.map(|master| self.context.majority_acked_at.plus(master.lease_millis));
         self.liveness.master_state.leased_until = self.liveness.master_state.leased_until.max(until);
         let alive = self.group.ids().filter(|id| self.liveness.live_heartbeat(*id, now).is_some());
         let alive = alive.map(|id| id.to_string()).collect::<Vec<_>>().join(";");
@@ -214,7 +216,7 @@ impl Election<'_> {
     /// Returns the reason why the master has certainly stopped writing, or `None` if it may still write.
     fn departure_reason(&self, master: Master) -> Option<&'static str> {
         let heartbeat = self.liveness.heartbeats.get(&master.id)?;
-        if heartbeat.reports(|report| report.spent_epoch >= self.group.master_epoch) {
+        if heartbeat.report_satisfies(|report| report.spent_epoch >= self.group.master_epoch) {
             return Some("the master gave up its epoch");
         }
         let is_elected_process =
@@ -224,8 +226,8 @@ impl Election<'_> {
     }
 
     fn lease_end(&self, master: Master) -> Moment {
-        let inherited_lease_start = self.context.inherited_lease_start.plus(master.lease_millis);
-        self.liveness.master_state.leased_until.map_or(inherited_lease_start, |until| until.max(inherited_lease_start))
+        let inherited_lease_end = self.context.inherited_lease_start.plus(master.lease_millis);
+        self.liveness.master_state.leased_until.map_or(inherited_lease_end, |until| until.max(inherited_lease_end))
     }
 
     fn heartbeat_deadline(&self, master: Master) -> Moment {
@@ -239,7 +241,7 @@ impl Election<'_> {
         let alive = self.group.ids().filter_map(|id| Some((id, self.liveness.live_heartbeat(id, self.context.now)?)));
         alive.filter(|(_, heartbeat)| {
             matches!(heartbeat.connection_state, ConnectionState::Open(_))
-                && !heartbeat.reports(|report| report.learner)
+                && !heartbeat.report_satisfies(|report| report.learner)
         })
     }
 
@@ -249,11 +251,11 @@ impl Election<'_> {
 
     /// Returns the best candidate among the replicas known to have every acknowledged message.
     fn best_in_sync(&self) -> Option<i64> {
-        let complete = self
-            .candidates()
-            .filter(|(id, heartbeat)| self.group.in_sync.contains(id) && !heartbeat.reports(|report| report.in_doubt));
+        let complete = self.candidates().filter(|(id, heartbeat)| {
+            self.group.in_sync.contains(id) && !heartbeat.report_satisfies(|report| report.in_doubt)
+        });
         complete
-            .max_by_key(|candidate| (!candidate.1.reports(|report| report.unfit), rank(candidate)))
+            .max_by_key(|candidate| (!candidate.1.report_satisfies(|report| report.unfit), rank(candidate)))
             .map(|(id, _)| id)
     }
 
@@ -261,7 +263,7 @@ impl Election<'_> {
     /// until all members are alive and know the current epoch, so that no log can still grow.
     fn longest_log_in_sync(&self) -> Option<i64> {
         let has_stopped_writing =
-            |heartbeat: &Heartbeat| !heartbeat.reports(|report| report.known_epoch != self.group.master_epoch);
+            |heartbeat: &Heartbeat| !heartbeat.report_satisfies(|report| report.known_epoch != self.group.master_epoch);
         let all_stopped_writing = self
             .group
             .in_sync
@@ -274,7 +276,7 @@ impl Election<'_> {
         best.max_by_key(rank).filter(|_| all_stopped_writing).map(|(id, _)| id)
     }
 
-    fn best_unclean(&self) -> Option<i64> {
+    fn best_unclean_candidate(&self) -> Option<i64> {
         self.candidates().max_by_key(rank).filter(|_| self.context.elects_unclean).map(|(id, _)| id)
     }
 
@@ -307,12 +309,12 @@ impl Election<'_> {
 
     /// Returns an epoch above every epoch that a replica has used, including before it joined this Controller.
     fn next_epoch(&self) -> i32 {
-        let heartbeat = self.group.ids().filter_map(|id| self.liveness.heartbeats.get(&id));
-        let used = heartbeat
-            .map(|heartbeat| heartbeat.report.as_ref().map_or(heartbeat.log_end.0, |report| report.spent_epoch))
+        let heartbeats = self.group.ids().filter_map(|id| self.liveness.heartbeats.get(&id));
+        let highest_used = heartbeats
+            .map(|heartbeats| heartbeats.report.as_ref().map_or(heartbeats.log_end.0, |report| report.spent_epoch))
             .max();
-        match used.filter(|used| *used > self.group.master_epoch) {
-            Some(used) => used.saturating_add(EPOCHS_SKIPPED),
+        match highest_used.filter(|highest_used| *highest_used > self.group.master_epoch) {
+            Some(highest_used) => highest_used.saturating_add(EPOCHS_SKIPPED),
             None => self.group.master_epoch.saturating_add(1),
         }
     }

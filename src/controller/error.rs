@@ -75,7 +75,7 @@ pub(super) enum Error {
     #[error("the Controllers have no leader now: a majority of them must run and reach each other")]
     NoLeader,
     #[error("no broker {0} is known")]
-    UnknownGroup(String),
+    UnknownBrokerName(String),
     #[error(
         "this replica of {0} is not known: it must apply for an id first; a Java broker does when its file \
          brokerIdentity is deleted"
@@ -115,7 +115,7 @@ impl Error {
             Error::Invalid(_) | Error::TooManyReplicas => response::CONTROLLER_INVALID_REQUEST,
             Error::Busy => response::SYSTEM_BUSY,
             Error::NotLeader(_) | Error::NoLeader => response::CONTROLLER_NOT_LEADER,
-            Error::UnknownGroup(_) => response::CONTROLLER_BROKER_METADATA_NOT_EXIST,
+            Error::UnknownBrokerName(_) => response::CONTROLLER_BROKER_METADATA_NOT_EXIST,
             Error::Unregistered(_) => response::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED,
             Error::IdTaken(_) => response::CONTROLLER_BROKER_ID_INVALID,
             Error::NotMaster(_) => response::CONTROLLER_INVALID_MASTER,

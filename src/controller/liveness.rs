@@ -16,7 +16,7 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// Maximum number of broker names whose heartbeats are kept. A follower may receive a heartbeat before its log contains
 /// the name.
-const NAMES_MAX: usize = 16_384;
+const BROKER_NAMES_MAX: usize = 16_384;
 
 /// Maximum heartbeat timeout that a replica may request.
 const TIMEOUT_MILLIS_MAX: i64 = 86_400_000;
@@ -59,7 +59,7 @@ impl Heartbeat {
 
     /// Returns whether the replica's report satisfies `predicate`. Always false for a Java broker, which sends no
     /// report.
-    pub(super) fn reports(&self, predicate: impl FnOnce(&ReplicaReport) -> bool) -> bool {
+    pub(super) fn report_satisfies(&self, predicate: impl FnOnce(&ReplicaReport) -> bool) -> bool {
         self.report.as_ref().is_some_and(predicate)
     }
 }
@@ -96,7 +96,7 @@ impl GroupLiveness {
         let heartbeat = self.heartbeats.get(&id)?;
         (now < heartbeat.expires_at()
             && heartbeat.connection_state != ConnectionState::ProcessEnded
-            && !heartbeat.reports(|report| report.stopping))
+            && !heartbeat.report_satisfies(|report| report.stopping))
         .then_some(heartbeat)
     }
 }
@@ -118,21 +118,24 @@ impl Liveness {
         now: Moment,
         connection: u64,
         command: &Command,
-        default_timeout: i64,
+        default_timeout_millis: i64,
     ) -> Result<String, Error> {
         let header = BrokerHeartbeatRequest::decode(&command.ext)?;
         let id = header.broker_id.ok_or_else(|| Error::Invalid("a heartbeat without brokerId".to_owned()))?.0;
         let name = validated_text("brokerName", header.broker_name)?;
         let heartbeat = Heartbeat {
             received_at: now,
-            timeout_millis: header.heartbeat_timeout_millis.unwrap_or(default_timeout).clamp(1, TIMEOUT_MILLIS_MAX),
+            timeout_millis: header
+                .heartbeat_timeout_millis
+                .unwrap_or(default_timeout_millis)
+                .clamp(1, TIMEOUT_MILLIS_MAX),
             address: validated_text("brokerAddr", header.broker_address)?,
             connection_state: ConnectionState::Open(connection),
             log_end: (header.epoch.unwrap_or(0).max(0), header.max_offset.unwrap_or_default()),
             priority: header.election_priority.unwrap_or(i32::MAX),
             report: ReplicaReport::decode(&command.ext).ok(),
         };
-        if self.groups.len() >= NAMES_MAX && !self.groups.contains_key(&name) {
+        if self.groups.len() >= BROKER_NAMES_MAX && !self.groups.contains_key(&name) {
             return Err(Error::TooManyReplicas);
         }
         let heartbeats = &mut self.groups.entry(name.clone()).or_default().heartbeats;
@@ -142,10 +145,12 @@ impl Liveness {
         // `spent_epoch` (the highest epoch that the replica has given up) and `stopping` only grow within one
         // incarnation (`life`, one run of the broker), so smaller values identify an outdated heartbeat.
         let progress = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
-        let is_newer = |before: &Heartbeat| {
-            before.reports(|old| heartbeat.reports(|new| old.life == new.life && progress(old) > progress(new)))
+        let is_stored_one_newer = |before: &Heartbeat| {
+            before.report_satisfies(|old| {
+                heartbeat.report_satisfies(|new| old.life == new.life && progress(old) > progress(new))
+            })
         };
-        if !heartbeats.get(&id).is_some_and(is_newer) {
+        if !heartbeats.get(&id).is_some_and(is_stored_one_newer) {
             heartbeats.insert(id, heartbeat);
         }
         Ok(name)

@@ -46,16 +46,16 @@ pub(super) struct Log {
     pub(super) groups: Groups,
     /// Messages waiting to be sent to other Controllers.
     pub(super) outbox: Vec<(MemberId, PeerMessage)>,
-    pub(super) appends: AppendStats,
+    pub(super) append_stats: AppendStats,
     /// The error of the last failed write, and the time of the next attempt.
     pub(super) disk_error: Option<(String, Moment)>,
     pub(super) file_bytes: usize,
-    quorum: ReplicatedLog,
+    replicated_log: ReplicatedLog,
     effects: Vec<Effect>,
     now: Moment,
     newest: Snapshot,
     hard_state: HardState,
-    writing: Option<(HardState, LogEnd)>,
+    being_saved: Option<(HardState, LogEnd)>,
     saved: (HardState, LogEnd),
     followers: BTreeMap<MemberId, Follower>,
     /// Index and append time of each uncommitted entry that this Controller appended.
@@ -76,14 +76,14 @@ impl Log {
         now: Moment,
         seed: u64,
     ) -> Result<Log, OpenError> {
-        let first = initial_hard_state(config);
+        let initial = initial_hard_state(config);
         let (hard_state, newest, groups) = match file {
             Some(file) => {
                 Snapshot::from_file(file).map_err(|reason| OpenError::Corrupt { path: config.file(), reason })?
             }
-            None => (first.clone(), Snapshot::new(LogEnd::default(), &Groups::new()), Groups::new()),
+            None => (initial.clone(), Snapshot::new(LogEnd::default(), &Groups::new()), Groups::new()),
         };
-        if hard_state.membership.voters != first.membership.voters {
+        if hard_state.membership.voters != initial.membership.voters {
             let members: Vec<String> = hard_state.membership.voters.iter().map(ToString::to_string).collect();
             return Err(OpenError::MembershipMismatch { path: config.file(), members: members.join(", ") });
         }
@@ -94,16 +94,16 @@ impl Log {
         Ok(Log {
             groups,
             outbox: Vec::new(),
-            appends: AppendStats::default(),
+            append_stats: AppendStats::default(),
             disk_error: None,
             file_bytes: file.map_or(0, <[u8]>::len),
-            quorum,
+            replicated_log: quorum,
             effects: Vec::new(),
             now,
             saved: (hard_state.clone(), newest.position),
             newest,
             hard_state,
-            writing: None,
+            being_saved: None,
             followers: BTreeMap::new(),
             uncommitted: Vec::new(),
             last_leader_contact: now,
@@ -113,7 +113,7 @@ impl Log {
     }
 
     pub(super) fn member(&self) -> &Member {
-        self.quorum.member.as_ref().unwrap_or_else(|| unreachable!("the log is always opened with a member"))
+        self.replicated_log.member.as_ref().unwrap_or_else(|| unreachable!("the log is always opened with a member"))
     }
 
     /// Returns the current term if this Controller is the leader.
@@ -137,7 +137,7 @@ impl Log {
 
     /// Returns the last time at which a majority of the Controllers acknowledged this leader's heartbeat, which is the
     /// start time for a lease granted now. Returns `None` unless this Controller is certain to be the only leader.
-    pub(super) fn confirmed_at(&self) -> Option<Moment> {
+    pub(super) fn majority_acked_at(&self) -> Option<Moment> {
         let (me, raft) = (self.member().me(), self.member().raft());
         let last_ack = |member| match member == me {
             true => Some(self.now),
@@ -154,7 +154,7 @@ impl Log {
     /// Sets the current time for the calls that follow.
     pub(super) fn set_time(&mut self, now: Moment) {
         self.now = now;
-        self.quorum.set_time(now);
+        self.replicated_log.set_time(now);
         if self.member().is_leader() {
             self.last_leader_contact = now;
         }
@@ -163,7 +163,7 @@ impl Log {
     /// Runs the timers that are due. A leader whose disk fails keeps leading as long as the other members form a
     /// majority.
     pub(super) fn tick(&mut self) {
-        self.quorum.tick(self.extent(), &mut self.effects);
+        self.replicated_log.tick(self.extent(), &mut self.effects);
         self.apply_effects();
     }
 
@@ -207,7 +207,7 @@ impl Log {
     }
 
     pub(super) fn handle_event(&mut self, event: Event) {
-        self.quorum.handle_event(self.extent(), event, &mut self.effects);
+        self.replicated_log.handle_event(self.extent(), event, &mut self.effects);
         self.apply_effects();
     }
 
@@ -215,17 +215,17 @@ impl Log {
     /// one write is in progress at a time.
     pub(super) fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         let is_saved = self.saved.0 == self.hard_state && self.saved.1 == self.newest.position;
-        if is_saved || self.writing.is_some() || self.disk_error.as_ref().is_some_and(|(_, at)| self.now < *at) {
+        if is_saved || self.being_saved.is_some() || self.disk_error.as_ref().is_some_and(|(_, at)| self.now < *at) {
             return None;
         }
-        self.writing = Some((self.hard_state.clone(), self.newest.position));
+        self.being_saved = Some((self.hard_state.clone(), self.newest.position));
         let content = self.newest.to_file(&self.hard_state);
         self.file_bytes = content.len();
         Some(content)
     }
 
     pub(super) fn on_write_finished(&mut self, result: Result<(), String>) {
-        let Some(written) = self.writing.take() else { return };
+        let Some(written) = self.being_saved.take() else { return };
         if let (Err(reason), None) = (&result, &self.disk_error) {
             tracing::error!(reason, "the Controller cannot write to controllerStorePath, and keeps trying");
         }
@@ -284,21 +284,23 @@ impl Log {
                 Effect::Elected { .. } => {
                     self.inherited_lease_start = self.last_leader_contact.max(self.peers_last_leader_contact);
                     self.last_leader_contact = self.now;
-                    self.quorum.on_promoted(self.end());
-                    self.quorum.epoch_log = epoch_log_for(self.newest.position);
-                    self.quorum.tick(self.extent(), &mut self.effects);
+                    self.replicated_log.on_promoted(self.end());
+                    self.replicated_log.epoch_log = epoch_log_for(self.newest.position);
+                    self.replicated_log.tick(self.extent(), &mut self.effects);
                 }
                 Effect::Mark { term, .. } => {
                     self.append();
-                    self.quorum.on_marker_appended(self.extent(), term, Ok(self.end()), &mut self.effects);
+                    self.replicated_log.on_marker_appended(self.extent(), term, Ok(self.end()), &mut self.effects);
                 }
                 Effect::Commit { end } => {
                     let committed = self.uncommitted.partition_point(|(index, _)| *index <= end);
-                    self.uncommitted.drain(..committed).for_each(|(_, at)| self.appends.committed(self.now.since(at)));
+                    self.uncommitted
+                        .drain(..committed)
+                        .for_each(|(_, at)| self.append_stats.committed(self.now.since(at)));
                 }
                 Effect::StepsDown { term, .. } => {
                     tracing::info!(%term, "this Controller is no longer the leader");
-                    self.appends.abandoned += std::mem::take(&mut self.uncommitted).len() as u64;
+                    self.append_stats.abandoned += std::mem::take(&mut self.uncommitted).len() as u64;
                     self.followers.clear();
                 }
                 Effect::Leads { term } => tracing::info!(%term, "this Controller is now the leader"),
@@ -312,7 +314,7 @@ impl Log {
     }
 
     fn set_newest(&mut self, snapshot: Snapshot) {
-        self.quorum.epoch_log = epoch_log_for(snapshot.position);
+        self.replicated_log.epoch_log = epoch_log_for(snapshot.position);
         self.newest = snapshot;
     }
 

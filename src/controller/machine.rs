@@ -120,7 +120,7 @@ pub struct Machine<R> {
     /// The term in which this Controller is leader, and the index of that term's first entry.
     leadership: Option<(Term, PhysicalOffset)>,
     /// Requests that only the leader can handle: those of this turn, and election requests waiting for a handover.
-    requests: Vec<(Command, R)>,
+    leader_requests: Vec<(Command, R)>,
     /// Broker names whose state has changed and must be checked in this turn.
     dirty_groups: Vec<String>,
     /// Whether the groups differ from the newest entry.
@@ -132,7 +132,7 @@ pub struct Machine<R> {
     /// Time since which this Controller has run without a stall.
     awake_since: Moment,
     /// Time of the next scan of all groups, which is no later than the earliest deadline of any group.
-    scan_at: Moment,
+    next_scan_at: Moment,
     /// Whether a scan of all groups is due. It waits until this Controller is certain to be the leader.
     is_scan_pending: bool,
 }
@@ -150,14 +150,14 @@ impl<R> Machine<R> {
             liveness: Liveness::default(),
             peers: BTreeMap::new(),
             leadership: None,
-            requests: Vec::new(),
+            leader_requests: Vec::new(),
             dirty_groups: Vec::new(),
             has_changes: false,
             awaiting_commit: Vec::new(),
             probe_count: 0,
             now,
             awake_since: now,
-            scan_at: now,
+            next_scan_at: now,
             is_scan_pending: false,
         })
     }
@@ -172,7 +172,7 @@ impl<R> Machine<R> {
     /// Returns the time at which the next turn is due if no input arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
-        self.log.next_deadline().min(self.scan_at)
+        self.log.next_deadline().min(self.next_scan_at)
     }
 
     /// Runs one turn: handles the inputs, makes decisions if this Controller is the leader, appends all changes as one
@@ -188,8 +188,8 @@ impl<R> Machine<R> {
         }
         self.log.tick();
         self.update_leadership(outputs);
-        if now >= self.scan_at {
-            (self.scan_at, self.is_scan_pending) = (now.plus(millis(self.config.scan_interval)), true);
+        if now >= self.next_scan_at {
+            (self.next_scan_at, self.is_scan_pending) = (now.plus(millis(self.config.scan_interval)), true);
             self.liveness.prune_unregistered(now, &self.log.groups);
         }
         match self.election_context() {
@@ -225,7 +225,7 @@ impl<R> Machine<R> {
             is_catching_up: self.log.member().raft().suspected_log_loss().is_some(),
             disk_error: self.log.disk_error.as_ref().map(|(reason, _)| reason.clone()),
             file_bytes: self.log.file_bytes,
-            appends: self.log.appends,
+            appends: self.log.append_stats,
             groups: self.log.groups.values().map(group_status).collect(),
         }
     }
@@ -241,7 +241,7 @@ impl<R> Machine<R> {
                 outputs.push(self.reconfigure(&String::from_utf8_lossy(&command.body.to_bytes()), reply));
             }
             Input::Request { connection, command, reply } => match self.handle_locally(connection, &command) {
-                Ok(None) => self.requests.push((command, reply)),
+                Ok(None) => self.leader_requests.push((command, reply)),
                 Ok(Some(command)) => outputs.push(Output::Respond { reply, command }),
                 Err(error) => outputs.push(Output::Respond { reply, command: error.to_response() }),
             },
@@ -302,7 +302,7 @@ impl<R> Machine<R> {
         for config::Change { key, from, to, .. } in &changes {
             tracing::info!(key, from, to, "the Controller's configuration was changed");
         }
-        (self.config, self.scan_at) = (config, self.now);
+        (self.config, self.next_scan_at) = (config, self.now);
         match self.config.changes_file {
             Some(_) => Output::Reconfigured { reply, changes },
             None => Output::Respond { reply, command: Command::default() },
@@ -310,7 +310,7 @@ impl<R> Machine<R> {
     }
 
     fn defer_to_leader(&self) -> Result<Option<Command>, Error> {
-        if self.requests.len() + self.awaiting_commit.len() < WAITING_MAX { Ok(None) } else { Err(Error::Busy) }
+        if self.leader_requests.len() + self.awaiting_commit.len() < WAITING_MAX { Ok(None) } else { Err(Error::Busy) }
     }
 
     fn metadata(&self) -> Command {
@@ -340,7 +340,7 @@ impl<R> Machine<R> {
             Output::Respond { reply, .. } => Some(reply),
             _ => None,
         });
-        let waiting = held.chain(self.requests.drain(..).map(|(_, reply)| reply));
+        let waiting = held.chain(self.leader_requests.drain(..).map(|(_, reply)| reply));
         outputs.extend(waiting.map(|reply| Output::Respond { reply, command: error.to_response() }));
     }
 
@@ -362,7 +362,7 @@ impl<R> Machine<R> {
     fn election_context(&self) -> Option<ElectionContext> {
         Some(ElectionContext {
             now: self.now,
-            confirmed_at: self.log.confirmed_at()?,
+            majority_acked_at: self.log.majority_acked_at()?,
             inherited_lease_start: self.log.inherited_lease_start().max(self.awake_since),
             first_heartbeat_deadline: self.awake_since.plus(millis(self.config.heartbeat_timeout)),
             elects_unclean: self.config.elects_unclean,
@@ -373,7 +373,7 @@ impl<R> Machine<R> {
     /// Controller's. Leases come last, so that their responses reflect every election.
     fn run_leader_turn(&mut self, context: ElectionContext, outputs: &mut Vec<Output<R>>) {
         let is_heartbeat = |(command, _): &(Command, R)| command.code == request::BROKER_HEARTBEAT;
-        let (heartbeats, others): (Vec<_>, Vec<_>) = self.requests.drain(..).partition(is_heartbeat);
+        let (heartbeats, others): (Vec<_>, Vec<_>) = self.leader_requests.drain(..).partition(is_heartbeat);
         for (command, reply) in others {
             self.dirty_groups.push(broker_name(&command).to_owned());
             self.serve_as_leader(context, command, reply);
@@ -383,8 +383,8 @@ impl<R> Machine<R> {
         }
         for name in std::mem::take(&mut self.dirty_groups) {
             let due = self.decide(context, &name, |leader| leader.election(&name).ok()?.supervise());
-            self.scan_at = due.map_or(self.scan_at, |due| due.min(self.scan_at));
-            self.probe_closed(&name, outputs);
+            self.next_scan_at = due.map_or(self.next_scan_at, |due| due.min(self.next_scan_at));
+            self.probe_disconnected_replicas(&name, outputs);
         }
         for (command, reply) in heartbeats {
             self.serve_as_leader(context, command, reply);
@@ -398,7 +398,7 @@ impl<R> Machine<R> {
         let name = broker_name(&command);
         let response = match self.decide(context, name, |leader| leader.handle(&command)) {
             Ok(Some(response)) => response,
-            Ok(None) => return self.requests.push((command, reply)),
+            Ok(None) => return self.leader_requests.push((command, reply)),
             Err(error) => error.to_response(),
         };
         // A heartbeat response waits only for its own group's last change, so a slow disk does not delay the leases of
@@ -424,7 +424,7 @@ impl<R> Machine<R> {
         name: &str,
         decision: impl FnOnce(&mut LeaderHandler<'_>) -> T,
     ) -> T {
-        let (before, roles) = (self.log.groups.get(name).cloned(), self.roles(name));
+        let (before, roles) = (self.log.groups.get(name).cloned(), self.role_state(name));
         let has_capacity = self.log.entry_bytes() < ENTRY_BYTES_MAX;
         let result = decision(&mut LeaderHandler {
             groups: &mut self.log.groups,
@@ -437,21 +437,21 @@ impl<R> Machine<R> {
             self.liveness.groups.entry(name.to_owned()).or_default().master_state.last_change_index =
                 self.newest_index();
         }
-        if self.roles(name) != roles {
-            self.notify(name);
+        if self.role_state(name) != roles {
+            self.notify_replicas(name);
         }
         result
     }
 
     /// Returns the state whose changes trigger a notification: the master epoch, and whether the master must hand over.
-    fn roles(&self, name: &str) -> (i32, bool) {
+    fn role_state(&self, name: &str) -> (i32, bool) {
         let hands_over = self.liveness.groups.get(name).is_some_and(|liveness| liveness.master_state.is_handing_over);
         (self.log.groups.get(name).map_or(0, |group| group.master_epoch), hands_over)
     }
 
     /// Notifies the live replicas of a role change. Java brokers take their role from the notification; mqcontainer
     /// brokers send a heartbeat and take their role from its response.
-    fn notify(&mut self, name: &str) {
+    fn notify_replicas(&mut self, name: &str) {
         let Some((group, liveness)) = self.log.groups.get(name).zip(self.liveness.groups.get(name)) else { return };
         let notifies_java = self.config.notifies && group.master.is_some() && !liveness.master_state.is_handing_over;
         for replica in &group.replicas {
@@ -466,7 +466,7 @@ impl<R> Machine<R> {
         }
     }
 
-    fn probe_closed(&mut self, name: &str, outputs: &mut Vec<Output<R>>) {
+    fn probe_disconnected_replicas(&mut self, name: &str, outputs: &mut Vec<Output<R>>) {
         let Some((group, liveness)) = self.log.groups.get(name).zip(self.liveness.groups.get_mut(name)) else { return };
         for (id, heartbeat) in &mut liveness.heartbeats {
             if heartbeat.connection_state == ConnectionState::Closed

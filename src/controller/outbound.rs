@@ -20,7 +20,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_DELAYS_MILLIS: [u64; 5] = [0, 10, 40, 150, 500];
 
 /// Maximum number of remembered addresses. At the limit, all are forgotten and checked again.
-const REACHABLE_MAX: usize = 65_536;
+const REMEMBERED_ADDRESSES_MAX: usize = 65_536;
 
 /// Broker addresses that have accepted a connection from this Controller (true) or are being checked (false). A broker
 /// behind a port mapping may always refuse connections, so a refusal proves nothing unless the address was reachable
@@ -39,7 +39,7 @@ impl ReachableBrokers {
         if addresses.contains_key(address) {
             return None;
         }
-        if addresses.len() >= REACHABLE_MAX {
+        if addresses.len() >= REMEMBERED_ADDRESSES_MAX {
             addresses.clear();
         }
         addresses.insert(address.to_owned(), false);

@@ -53,14 +53,17 @@ impl LeaderHandler<'_> {
                     AlterFence::decode(ext)?.fences,
                 )
             }
-            request::CONTROLLER_GET_NEXT_BROKER_ID => Ok(self.next_id(&GroupName::decode(ext)?)),
+            request::CONTROLLER_GET_NEXT_BROKER_ID => Ok(self.next_broker_id_response(&GroupName::decode(ext)?)),
             request::CONTROLLER_APPLY_BROKER_ID => {
                 self.apply_broker_id(&ApplyBrokerIdRequest::decode(ext)?, AlterFence::decode(ext)?.fences)
             }
             request::CONTROLLER_REGISTER_BROKER => self.register(&RegisterReplicaRequest::decode(ext)?),
             request::CONTROLLER_GET_REPLICA_INFO => {
                 let name = ReplicaInfoRequest::decode(ext)?.broker_name;
-                self.groups.get(name).map(Group::master_response).ok_or_else(|| Error::UnknownGroup(name.to_owned()))
+                self.groups
+                    .get(name)
+                    .map(Group::master_response)
+                    .ok_or_else(|| Error::UnknownBrokerName(name.to_owned()))
             }
             request::CONTROLLER_GET_SYNC_STATE_DATA => Ok(self.sync_state_data(from_java(&command.body.to_bytes())?)),
             request::CLEAN_BROKER_DATA => self.clean_broker_data(&CleanBrokerDataRequest::decode(ext)?),
@@ -81,12 +84,12 @@ impl LeaderHandler<'_> {
     fn renew_lease(&mut self, header: &BrokerHeartbeatRequest<'_>, report: &ReplicaReport) -> Result<Command, Error> {
         let mut election = self.election(header.broker_name)?;
         match header.broker_id.filter(|id| election.group.replica(id.0).is_some()) {
-            Some(id) => Ok(election.lease_response(id.0, report.life)),
+            Some(id) => Ok(election.renew_lease_and_respond(id.0, report.life)),
             None => Err(Error::Unregistered(header.broker_name.to_owned())),
         }
     }
 
-    fn next_id(&self, name: &GroupName<'_>) -> Command {
+    fn next_broker_id_response(&self, name: &GroupName<'_>) -> Command {
         let last = self.groups.get(name.broker_name).map_or(0, |group| group.last_id);
         let mut response = Command::default();
         name.encode(&mut response.ext);
@@ -140,7 +143,7 @@ impl LeaderHandler<'_> {
         &mut self,
         request: &AlterSyncStateSetRequest<'_>,
         set: SyncStateSet,
-        fences: bool,
+        is_native: bool,
     ) -> Result<Command, Error> {
         let election = self.election(request.broker_name);
         let Election { group, liveness, context } =
@@ -148,7 +151,7 @@ impl LeaderHandler<'_> {
         let (master, mut ids) = (request.master_id.0, set.sync_state_set);
         ids.sort();
         ids.dedup();
-        if ids == group.in_sync && !fences {
+        if ids == group.in_sync && !is_native {
             return Err(Error::NotAltered("it already has these members"));
         }
         if group.master_id() != Some(master) {
@@ -160,7 +163,7 @@ impl LeaderHandler<'_> {
         if set.sync_state_set_epoch != group.in_sync_epoch {
             return Err(Error::FencedSyncStateSet(group.in_sync_epoch));
         }
-        for id in ids.iter().copied().filter(|id| !fences || !group.in_sync.contains(id)) {
+        for id in ids.iter().copied().filter(|id| !is_native || !group.in_sync.contains(id)) {
             group.replica(id).ok_or(Error::UnknownReplica(id))?;
             liveness.live_heartbeat(id, context.now).ok_or(Error::NotAlive(id))?;
         }
@@ -176,10 +179,10 @@ impl LeaderHandler<'_> {
 
     fn elect(&mut self, request: &ElectMasterRequest<'_>) -> Result<Option<Command>, Error> {
         let mut election = self.election(request.broker_name)?;
-        let (id, before) = (request.broker_id.map(|id| id.0).filter(|id| *id >= 0), election.group.master_epoch);
+        let (id, epoch_before) = (request.broker_id.map(|id| id.0).filter(|id| *id >= 0), election.group.master_epoch);
         if let Some(id) = id {
             election.elect_first_requester(id);
-            if request.designate && election.group.master_id() != Some(id) && !election.designate(id)? {
+            if request.designate && election.group.master_id() != Some(id) && !election.elect_designated(id)? {
                 return Ok(None);
             }
         }
@@ -188,7 +191,7 @@ impl LeaderHandler<'_> {
         let master = group.master_id().ok_or(if id.is_some() { Error::NotElected } else { Error::NoMaster })?;
         let mut response = group.master_response();
         let mut body = ElectMasterBody { broker_member_group: None, sync_state_set: group.in_sync.clone() };
-        if group.master_epoch == before {
+        if group.master_epoch == epoch_before {
             liveness.elections.same_master += 1;
             response.code = response::CONTROLLER_MASTER_STILL_EXIST;
             response.remark = Some(format!("replica {master} remains the master of {}", group.name));

@@ -73,13 +73,13 @@ pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Trans
         client,
         peers: BTreeMap::new(),
         reachable: ReachableBrokers::default(),
-        share,
-        file: config.file(),
-        lock,
+        pool_share: share,
+        state_file: config.file(),
+        dir_lock: lock,
         is_saving: false,
-        changes,
+        config_changes: changes,
     };
-    task.spawn(Box::pin(run_config_writer(task.share.clone(), Arc::clone(&handle.env.disk), pending_changes)));
+    task.spawn(Box::pin(run_config_writer(task.pool_share.clone(), Arc::clone(&handle.env.disk), pending_changes)));
     for peer in config.peers.iter().filter(|peer| peer.member != config.me) {
         let (sender, receiver) = mailbox::bounded(PEER_QUEUE_MAX);
         task.peers.insert(peer.address.clone(), sender);
@@ -140,11 +140,11 @@ struct ControllerTask {
     /// Send queues of the other Controllers, keyed by address.
     peers: BTreeMap<String, Sender<Command>>,
     reachable: ReachableBrokers,
-    share: PoolShare,
-    file: PathBuf,
-    lock: Arc<dyn LockGuard>,
+    pool_share: PoolShare,
+    state_file: PathBuf,
+    dir_lock: Arc<dyn LockGuard>,
     is_saving: bool,
-    changes: Sender<(Vec<config::Change>, ReplySlot)>,
+    config_changes: Sender<(Vec<config::Change>, ReplySlot)>,
 }
 
 impl ControllerTask {
@@ -199,9 +199,9 @@ impl ControllerTask {
                 },
             }
         }
-        let (disk, file) = (Arc::clone(&self.handle.env.disk), self.file.clone());
-        let read = self.share.run(move || storage::read(&*disk, &file)).await.map_err(io::Error::other).flatten();
-        let content = read.map_err(|error| format!("{}: {error}", self.file.display()))?;
+        let (disk, file) = (Arc::clone(&self.handle.env.disk), self.state_file.clone());
+        let read = self.pool_share.run(move || storage::read(&*disk, &file)).await.map_err(io::Error::other).flatten();
+        let content = read.map_err(|error| format!("{}: {error}", self.state_file.display()))?;
         let (now, seed) = (self.handle.now(), self.handle.env.entropy.next_u64());
         self.handle.machine().reopen(content.as_deref(), now, seed).map_err(|error| error.to_string())
     }
@@ -245,7 +245,7 @@ impl ControllerTask {
                 }));
             }
             Output::Save { content } => self.save(content),
-            Output::Reconfigured { reply, changes } => match self.changes.try_reserve() {
+            Output::Reconfigured { reply, changes } => match self.config_changes.try_reserve() {
                 Ok(permit) => permit.send((changes, reply)),
                 Err(_) => reply.respond(
                     Error::NotPersisted("earlier changes are still waiting for the disk".to_owned()).to_response(),
@@ -258,8 +258,8 @@ impl ControllerTask {
     /// finishes.
     fn save(&mut self, content: Vec<u8>) {
         self.is_saving = true;
-        let (Handle { mailbox, env, .. }, share) = (self.handle.clone(), self.share.clone());
-        let (file, lock) = (self.file.clone(), Arc::clone(&self.lock));
+        let (Handle { mailbox, env, .. }, share) = (self.handle.clone(), self.pool_share.clone());
+        let (file, lock) = (self.state_file.clone(), Arc::clone(&self.dir_lock));
         let write = move || {
             let _lock = lock;
             env.disk.replace(&file, &content, None).map_err(|error| format!("{}: {error}", file.display()))

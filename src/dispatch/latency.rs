@@ -104,7 +104,7 @@ impl Rpc {
 #[derive(Debug, Default)]
 pub struct LatencyHistogram {
     buckets: [AtomicU64; LATENCY_BOUNDS_MICROS.len() + 1],
-    micros: AtomicU64,
+    total_micros: AtomicU64,
 }
 
 impl LatencyHistogram {
@@ -112,7 +112,7 @@ impl LatencyHistogram {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let bucket = LATENCY_BOUNDS_MICROS.iter().position(|bound| micros <= *bound);
         self.buckets[bucket.unwrap_or(LATENCY_BOUNDS_MICROS.len())].fetch_add(1, Ordering::Relaxed);
-        self.micros.fetch_add(micros, Ordering::Relaxed);
+        self.total_micros.fetch_add(micros, Ordering::Relaxed);
     }
 
     /// Returns the number of requests in each bucket. The last bucket is for latencies above all bounds.
@@ -124,7 +124,7 @@ impl LatencyHistogram {
     /// Returns the sum of all latencies in microseconds.
     #[must_use]
     pub fn sum_micros(&self) -> u64 {
-        self.micros.load(Ordering::Relaxed)
+        self.total_micros.load(Ordering::Relaxed)
     }
 }
 

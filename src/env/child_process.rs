@@ -14,7 +14,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, se
 #[derive(Debug)]
 pub struct ChildProcess {
     child: Child,
-    log: PathBuf,
+    log_path: PathBuf,
 }
 
 impl ChildProcess {
@@ -26,7 +26,7 @@ impl ChildProcess {
     pub fn start(command: &mut Command, log: &Path) -> io::Result<ChildProcess> {
         let output = File::create(log)?;
         let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?;
-        Ok(ChildProcess { child, log: log.to_owned() })
+        Ok(ChildProcess { child, log_path: log.to_owned() })
     }
 
     /// Returns the process id.
@@ -77,7 +77,7 @@ impl ChildProcess {
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn output(&self) -> String {
-        String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
+        String::from_utf8_lossy(&std::fs::read(&self.log_path).unwrap_or_default()).into_owned()
     }
 }
 
@@ -161,7 +161,8 @@ pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
         let port = FIRST_PORT + (first_index + step) % PORT_COUNT;
         let at = |distance: &i32| port.checked_add_signed(i16::try_from(*distance).ok()?);
         let ports: Vec<u16> = distances.iter().filter_map(at).collect();
-        let claims: Vec<File> = ports.iter().map_while(|port| lock(&dir.join(port.to_string()), *port)).collect();
+        let claims: Vec<File> =
+            ports.iter().map_while(|port| try_claim_port(&dir.join(port.to_string()), *port)).collect();
         if claims.len() == distances.len() {
             claimed.extend(claims);
             return Ok(port);
@@ -171,7 +172,7 @@ pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-fn lock(path: &Path, port: u16) -> Option<File> {
+fn try_claim_port(path: &Path, port: u16) -> Option<File> {
     let file = File::options().create(true).append(true).open(path).ok()?;
     file.try_lock().ok()?;
     TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok().then_some(file)

@@ -89,10 +89,10 @@ impl Output {
         name: &str,
         target: impl Write + Send + 'static,
         drop_notice: DropNotice,
-        period: Option<Duration>,
+        flush_interval: Option<Duration>,
     ) -> io::Result<Output> {
         let queue = Arc::new(Queue::default());
-        let writer = Writer { queue: Arc::clone(&queue), target, drop_notice, period, is_mid_line: false };
+        let writer = Writer { queue: Arc::clone(&queue), target, drop_notice, flush_interval, is_mid_line: false };
         thread::Builder::new().name(name.to_owned()).spawn(move || writer.run())?;
         Ok(Output { _close_on_drop: Arc::new(CloseOnDrop(Arc::clone(&queue))), queue })
     }
@@ -156,7 +156,7 @@ struct Writer<T> {
     target: T,
     drop_notice: DropNotice,
     /// If set, the thread wakes at this interval to flush the target even without new text.
-    period: Option<Duration>,
+    flush_interval: Option<Duration>,
     /// Whether the target has accepted only part of the last line.
     is_mid_line: bool,
 }
@@ -164,7 +164,7 @@ struct Writer<T> {
 impl<T: Write> Writer<T> {
     fn run(mut self) {
         let (mut text, mut lost) = (Vec::new(), 0);
-        while let Some(dropped) = self.take(&mut text) {
+        while let Some(dropped) = self.wait_for_text(&mut text) {
             lost += self.write(&text) + dropped;
             if lost > 0 && self.write((self.drop_notice)(lost).as_bytes()) == 0 {
                 lost = 0;
@@ -177,14 +177,15 @@ impl<T: Write> Writer<T> {
 
     /// Waits for text and moves all of it into `text`. Returns the number of lines dropped after it, or `None` once the
     /// output is closed.
-    fn take(&self, text: &mut Vec<u8>) -> Option<u64> {
+    fn wait_for_text(&self, text: &mut Vec<u8>) -> Option<u64> {
         let mut pending = self.queue.pending();
         while !pending.has_output() {
             if pending.is_closed {
                 return None;
             }
-            if let Some(period) = self.period {
-                (pending, _) = self.queue.arrived.wait_timeout(pending, period).unwrap_or_else(PoisonError::into_inner);
+            if let Some(flush_interval) = self.flush_interval {
+                (pending, _) =
+                    self.queue.arrived.wait_timeout(pending, flush_interval).unwrap_or_else(PoisonError::into_inner);
                 break;
             }
             pending = self.queue.arrived.wait(pending).unwrap_or_else(PoisonError::into_inner);
@@ -241,12 +242,12 @@ mod tests {
     const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     /// A target that accepts one write per permit from the test, and reports what it received.
-    struct Reader {
+    struct GatedTarget {
         permits: Receiver<io::Result<()>>,
         received: SyncSender<String>,
     }
 
-    impl Write for Reader {
+    impl Write for GatedTarget {
         fn write(&mut self, text: &[u8]) -> io::Result<usize> {
             self.permits.recv().unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))?;
             self.received.send(String::from_utf8_lossy(text).into_owned()).unwrap();
@@ -261,7 +262,7 @@ mod tests {
     fn start() -> (Output, SyncSender<io::Result<()>>, Receiver<String>) {
         let ((allow_write, permits), (received, written)) = (sync_channel(100), sync_channel(100));
         let drop_notice = |lines| format!("{lines} missing\n");
-        (Output::start("test", Reader { permits, received }, drop_notice).unwrap(), allow_write, written)
+        (Output::start("test", GatedTarget { permits, received }, drop_notice).unwrap(), allow_write, written)
     }
 
     #[test]

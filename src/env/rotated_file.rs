@@ -19,8 +19,8 @@ pub struct RotatedFile {
 impl RotatedFile {
     /// Creates a writer that appends to any existing content. The file is not opened yet.
     #[must_use]
-    pub fn new(path: &Path, size: u64, files: usize) -> RotatedFile {
-        RotatedFile { path: path.to_owned(), max_bytes: size, max_files: files.max(1), open: None }
+    pub fn new(path: &Path, max_bytes: u64, max_files: usize) -> RotatedFile {
+        RotatedFile { path: path.to_owned(), max_bytes, max_files: max_files.max(1), open: None }
     }
 
     /// Opens the file unless it is open, creating its directory if needed.

@@ -78,7 +78,7 @@ impl Disk for SystemDisk {
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-        let temporary = sibling(path, ".new");
+        let temporary = with_suffix(path, ".new");
         let mut file = fs::File::create(&temporary)?;
         file.write_all(content)?;
         file.sync_all()?;
@@ -86,7 +86,7 @@ impl Disk for SystemDisk {
             && path.exists()
         {
             // Use a hard link instead of a rename, so that a file always exists under the real name.
-            let link = sibling(previous, ".new");
+            let link = with_suffix(previous, ".new");
             self.remove(&link)?;
             fs::hard_link(path, &link)?;
             fs::rename(&link, previous)?;
@@ -209,7 +209,7 @@ impl Disk for SystemDisk {
         }
         let in_process_lock = InProcessLock::acquire(path)?;
         let mut file = fs::OpenOptions::new().read(true).write(true).open(path)?;
-        rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).map_err(would_block)?;
+        rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).map_err(lock_error)?;
         if file.metadata()?.len() == 0 {
             file.write_all(b"lock")?;
         }
@@ -224,7 +224,7 @@ impl Disk for SystemDisk {
         let dir = DirLock::acquire(parent_dir(path)?, FlockOperation::NonBlockingLockShared)?;
         let in_process_lock = InProcessLock::acquire(path)?;
         let file = fs::File::open(path)?;
-        rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockShared).map_err(would_block)?;
+        rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockShared).map_err(lock_error)?;
         Ok(Some(Box::new(SystemLock { _file: file.into(), _in_process_lock: in_process_lock, _dir_lock: dir })))
     }
 
@@ -239,14 +239,14 @@ impl Disk for SystemDisk {
 }
 
 /// Maps the error codes for a lock held by another process to `WouldBlock`.
-fn would_block(errno: rustix::io::Errno) -> io::Error {
+fn lock_error(errno: rustix::io::Errno) -> io::Error {
     match errno {
         rustix::io::Errno::ACCESS | rustix::io::Errno::AGAIN => io::Error::from(io::ErrorKind::WouldBlock),
         other => other.into(),
     }
 }
 
-fn sibling(path: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)
@@ -401,7 +401,7 @@ impl DirLock {
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn acquire(dir: &Path, operation: FlockOperation) -> io::Result<DirLock> {
         let dir = fs::File::open(dir)?;
-        rustix::fs::flock(&dir, operation).map_err(would_block)?;
+        rustix::fs::flock(&dir, operation).map_err(lock_error)?;
         Ok(DirLock { dir: dir.into() })
     }
 }
@@ -416,7 +416,7 @@ fn parent_dir(path: &Path) -> io::Result<&Path> {
 static LOCKED_FILES: LazyLock<Mutex<Vec<(u64, u64)>>> = LazyLock::new(Mutex::default);
 
 struct InProcessLock {
-    file: (u64, u64),
+    device_and_inode: (u64, u64),
 }
 
 impl InProcessLock {
@@ -428,13 +428,13 @@ impl InProcessLock {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         held.push(file);
-        Ok(InProcessLock { file })
+        Ok(InProcessLock { device_and_inode: file })
     }
 }
 
 impl Drop for InProcessLock {
     fn drop(&mut self) {
-        LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner).retain(|file| *file != self.file);
+        LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner).retain(|file| *file != self.device_and_inode);
     }
 }
 

@@ -73,7 +73,7 @@ impl Usage {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ProcessInfo {
     /// The start time in seconds since the Unix epoch.
-    pub started: f64,
+    pub start_time_seconds: f64,
     /// Bytes of its address space.
     pub virtual_bytes: u64,
     /// File descriptors in use.
@@ -92,13 +92,13 @@ impl ProcessInfo {
         let (process_stat, system_stat) =
             (std::fs::read_to_string("/proc/self/stat")?, std::fs::read_to_string("/proc/stat")?);
         let missing = || io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat");
-        let (started, virtual_bytes) =
+        let (start_time_seconds, virtual_bytes) =
             parse_start_and_vsize(&process_stat, &system_stat, rustix::param::clock_ticks_per_second())
                 .ok_or_else(missing)?;
         // Subtract the descriptor that is used to list the directory.
         let open_files = (std::fs::read_dir("/proc/self/fd")?.count() as u64).saturating_sub(1);
         let open_files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        Ok(ProcessInfo { started, virtual_bytes, open_files, open_files_max })
+        Ok(ProcessInfo { start_time_seconds, virtual_bytes, open_files, open_files_max })
     }
 }
 

@@ -44,7 +44,7 @@ pub struct Effects {
     /// Whether the settings changed, which may include the scan interval.
     pub settings_changed: bool,
     /// Notifications to brokers that their group's lowest broker id has changed.
-    pub pushes: Vec<MinBrokerChanged>,
+    pub notifications: Vec<MinBrokerChanged>,
     /// Lines to log.
     pub log_lines: Vec<String>,
 }
@@ -129,12 +129,12 @@ impl Core {
 
     /// Removes the brokers that registered over a closed connection.
     pub fn on_connection_closed(&mut self, connection: ConnectionId, effects: &mut Effects) {
-        let removed = self.table.close(connection, &self.settings.rules);
+        let removed = self.table.on_connection_closed(connection, &self.settings.rules);
         effects.record_removal("its connection closed", removed);
     }
 
     /// Removes the brokers whose heartbeat has timed out.
-    pub fn scan(&mut self, now: Duration, effects: &mut Effects) {
+    pub fn remove_expired_brokers(&mut self, now: Duration, effects: &mut Effects) {
         let removed = self.table.expire(now, &self.settings.rules);
         effects.record_removal("its heartbeat timed out", removed);
     }
@@ -187,14 +187,14 @@ impl Core {
                 Ok(Response::default())
             }
             BrokerRequest::QueryVersion(BrokerAddress { cluster, name, address }, version) => {
-                self.table.refresh(&cluster, &name, &address, now);
+                self.table.record_heartbeat(&cluster, &name, &address, now);
                 let known = self.table.version(&cluster, &name, &address);
                 let mut response = known.as_ref().map(Response::json).unwrap_or_default();
                 header::QueryDataVersionResponse { changed: known != Some(version) }.encode(&mut response.ext);
                 Ok(response)
             }
             BrokerRequest::Heartbeat(BrokerAddress { cluster, name, address }) => {
-                self.table.refresh(&cluster, &name, &address, now);
+                self.table.record_heartbeat(&cluster, &name, &address, now);
                 Ok(Response::default())
             }
             BrokerRequest::Members { cluster, name } => {
@@ -225,7 +225,7 @@ impl Core {
                 .log_lines
                 .push(format!("registration ignored, another broker holds the id with a newer state: {broker}"));
         }
-        effects.pushes.extend(registered.notify);
+        effects.notifications.extend(registered.notification);
         let order_topics = self.settings.rules.return_order_topics.then(|| self.kv.namespace(ORDER_TOPICS)).flatten();
         let mut response =
             order_topics.map(|table| Response::json(&KvTable { table: table.clone() })).unwrap_or_default();
@@ -324,7 +324,7 @@ impl Effects {
         for (identity, address) in removed.brokers {
             self.log_lines.push(format!("broker removed, {reason}: {identity} at {address}"));
         }
-        self.pushes.extend(removed.notify);
+        self.notifications.extend(removed.notifications);
     }
 }
 

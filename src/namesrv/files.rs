@@ -71,7 +71,7 @@ impl Files {
         let mut state = self.state();
         // A missing directory holds no data to protect, and it is created only on the first write.
         if self.key_values.parent().is_none_or(|dir| self.disk.exists(dir)) {
-            match self.lock() {
+            match self.try_lock_files() {
                 Ok(lock) => state.lock = Some(lock),
                 Err(error) => {
                     let path = self.key_values.display();
@@ -85,12 +85,12 @@ impl Files {
         let kv_config = kv_config.map_err(|error| read_error(error.to_string()))?;
         // Start even if this file is unreadable: a broker that becomes writable too early is better than no NameServer.
         let unwritable = self.content(File::Unwritable).unwrap_or_else(|error| {
-            self.warn_unwritable(&error);
+            self.warn_unwritable_list_unreadable(&error);
             None
         });
         let names = unwritable.as_deref().map_or_else(|| Ok(BTreeSet::new()), json::from_java);
         let names = names.unwrap_or_else(|error| {
-            self.warn_unwritable(&error);
+            self.warn_unwritable_list_unreadable(&error);
             BTreeSet::new()
         });
         if state.lock.is_none() {
@@ -104,19 +104,19 @@ impl Files {
         if let Some(dir) = self.key_values.parent() {
             self.disk.create_dir(dir)?;
         }
-        self.acquire()?;
+        self.ensure_locked()?;
         let path = self.path(file);
         let backup = (file == File::KeyValues).then(|| path.with_added_extension("bak"));
         self.disk.replace(&path, content, backup.as_deref())
     }
 
     /// Takes the lock if it is not held yet. Fails if the files have changed since they were read.
-    fn acquire(&self) -> io::Result<()> {
+    fn ensure_locked(&self) -> io::Result<()> {
         let mut state = self.state();
         if state.lock.is_some() {
             return Ok(());
         }
-        let lock = self.lock()?;
+        let lock = self.try_lock_files()?;
         for (file, read) in File::ALL.into_iter().zip(&state.loaded) {
             if self.content(file)? != *read {
                 return Err(io::Error::other(CHANGED_MESSAGE));
@@ -126,7 +126,7 @@ impl Files {
         Ok(())
     }
 
-    fn lock(&self) -> io::Result<Box<dyn LockGuard>> {
+    fn try_lock_files(&self) -> io::Result<Box<dyn LockGuard>> {
         let lock = self.disk.lock(&self.key_values.with_added_extension("lock"));
         lock.map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => io::Error::new(error.kind(), IN_USE_MESSAGE),
@@ -142,7 +142,7 @@ impl Files {
         }
     }
 
-    fn warn_unwritable(&self, error: &dyn std::fmt::Display) {
+    fn warn_unwritable_list_unreadable(&self, error: &dyn std::fmt::Display) {
         let path = self.path(File::Unwritable);
         tracing::warn!(path = %path.display(), %error, "cannot read the list of brokers closed by mqadmin wipeWritePerm; they may become writable again");
     }

@@ -214,8 +214,8 @@ fn parse_topics(command: &Command) -> Result<Option<TopicsRequest>, Error> {
             let cluster = header.cluster_name.filter(|name| !name.is_empty()).map(str::to_owned);
             TopicsRequest::Delete { topic: header.topic.to_owned(), cluster }
         }
-        code::WIPE_WRITE_PERM_OF_BROKER => write_permission(command, WritePermission::Wipe)?,
-        code::ADD_WRITE_PERM_OF_BROKER => write_permission(command, WritePermission::Add)?,
+        code::WIPE_WRITE_PERM_OF_BROKER => parse_write_permission(command, WritePermission::Wipe)?,
+        code::ADD_WRITE_PERM_OF_BROKER => parse_write_permission(command, WritePermission::Add)?,
         _ => return Ok(None),
     }))
 }
@@ -265,7 +265,7 @@ fn broker(command: &Command) -> Result<BrokerAddress, Error> {
     })
 }
 
-fn write_permission(command: &Command, permission: WritePermission) -> Result<TopicsRequest, Error> {
+fn parse_write_permission(command: &Command, permission: WritePermission) -> Result<TopicsRequest, Error> {
     let broker = header::BrokerNameRequest::decode(&command.ext)?.broker_name.to_owned();
     Ok(TopicsRequest::SetWritePermission { broker, permission })
 }

@@ -144,10 +144,10 @@ pub async fn start(options: Options, env: &Env, transport: &Arc<Transport>) -> R
     let owner: Arc<str> = "namesrv".into();
     let (check_sender, finished_checks) = mailbox::bounded(DUPLICATE_CHECKS_MAX);
     let task = NameServerTask {
-        scan: scan_interval(options.settings.scan_interval),
+        scan: new_scan_timer(options.settings.scan_interval),
         core: Core::new(options.settings, kv, unwritable, options.limits),
         env: env.clone(),
-        share,
+        pool_share: share,
         files,
         requests,
         closed: Arc::clone(&closed),
@@ -226,13 +226,13 @@ struct PendingResponse {
     reply: ReplySlot,
     response: Response,
     /// Whether the request fails if the file cannot be written.
-    needs_disk: bool,
+    fails_if_not_written: bool,
 }
 
 struct NameServerTask {
     core: Core,
     env: Env,
-    share: PoolShare,
+    pool_share: PoolShare,
     files: Arc<Files>,
     requests: Receiver<QueuedRequest>,
     closed: Arc<ClosedConnections>,
@@ -366,7 +366,7 @@ impl NameServerTask {
         let is_registration = matches!(request, request::Request::Broker(BrokerRequest::Register(_)));
         // Only key-value requests fail if the file cannot be written. Deleting a topic and wiping a broker's write
         // permission still succeed, as they do in Java.
-        let needs_disk = matches!(request, request::Request::KeyValue(_));
+        let fails_if_not_written = matches!(request, request::Request::KeyValue(_));
         let mut effects = Effects::default();
         let outcome = self.core.handle(request, connection.id(), self.env.clock.monotonic(), &mut effects);
         // The connection closed while the registration was queued, and that close may already have been handled.
@@ -379,7 +379,9 @@ impl NameServerTask {
             tracing::warn!(remote = %connection.remote(), %error, "registration refused");
         }
         match (outcome, effects.persist) {
-            (Ok(response), Some(file)) => self.unwritten.push(PendingResponse { file, reply, response, needs_disk }),
+            (Ok(response), Some(file)) => {
+                self.unwritten.push(PendingResponse { file, reply, response, fails_if_not_written })
+            }
             (Ok(response), None) => reply.respond(success_response(response)),
             (Err(error), _) => reply.respond(error_response(&error)),
         }
@@ -398,7 +400,7 @@ impl NameServerTask {
     fn scan(&mut self) {
         let mut effects = Effects::default();
         let now = self.env.clock.monotonic();
-        self.core.scan(now, &mut effects);
+        self.core.remove_expired_brokers(now, &mut effects);
         self.apply_effects(effects);
         self.scan.reset_after(self.core.next_scan_delay(now));
     }
@@ -407,11 +409,11 @@ impl NameServerTask {
         for note in effects.log_lines {
             tracing::info!("{note}");
         }
-        for push in effects.pushes {
+        for push in effects.notifications {
             self.pusher.push(push);
         }
         if effects.settings_changed {
-            self.scan = scan_interval(self.core.settings().scan_interval);
+            self.scan = new_scan_timer(self.core.settings().scan_interval);
         }
         if effects.persist.is_some() && self.writing.is_none() {
             self.begin_write();
@@ -426,7 +428,7 @@ impl NameServerTask {
             std::mem::take(&mut self.unwritten).into_iter().partition(|waiting| waiting.file == file);
         self.unwritten = others;
         let content = self.core.file_content(file);
-        let (files, share) = (Arc::clone(&self.files), self.share.clone());
+        let (files, share) = (Arc::clone(&self.files), self.pool_share.clone());
         let write = async move {
             match share.run(move || files.replace(file, &content)).await {
                 Ok(Ok(())) => Ok(()),
@@ -439,7 +441,7 @@ impl NameServerTask {
 
     fn end_write(&mut self, outcome: &Result<(), String>) {
         let Some((_, waiting)) = self.writing.take() else { return };
-        for PendingResponse { file, reply, response, needs_disk } in waiting {
+        for PendingResponse { file, reply, response, fails_if_not_written: needs_disk } in waiting {
             let path = self.files.path(file).display().to_string();
             let error = outcome.as_ref().err().map(|reason| Error::NotWritten { path, reason: reason.clone() });
             if let Some(error) = &error {
@@ -469,7 +471,7 @@ async fn write_finished(writing: &mut Option<(WriteFuture, Vec<PendingResponse>)
     }
 }
 
-fn scan_interval(period: Duration) -> Interval {
+fn new_scan_timer(period: Duration) -> Interval {
     let mut interval = tokio::time::interval(period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     interval

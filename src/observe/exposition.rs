@@ -108,7 +108,7 @@ impl Exposition {
     pub fn fractional_counter(&mut self, family: &'static Family, value: f64) {
         debug_assert!(family.kind == Kind::Counter, "{} is not a counter", family.name);
         if self.wants(&[family]) {
-            let (mut text, labels) = (self.header(), label_set(&key(family, None, &[])));
+            let (mut text, labels) = (self.take_header(), label_set(&key(family, None, &[])));
             write_metric_line::<&str, _>(&mut text, family.name, None, &labels, None, value, None);
             self.output.extend(text.lines());
         }
@@ -128,7 +128,7 @@ impl Exposition {
         if !self.wants(&[family]) {
             return;
         }
-        let (mut text, name, labels) = (self.header(), family.name, label_set(&key(family, owner, labels)));
+        let (mut text, name, labels) = (self.take_header(), family.name, label_set(&key(family, owner, labels)));
         let bounds = buckets.bounds.iter().map(|bound| bound as &dyn Display).chain([&"+Inf" as &dyn Display]);
         let mut total = 0;
         for (bound, count) in bounds.zip(buckets.counts) {
@@ -141,7 +141,7 @@ impl Exposition {
     }
 
     /// Returns the family's `# HELP` and `# TYPE` lines on the first call, and an empty string afterwards.
-    fn header(&mut self) -> String {
+    fn take_header(&mut self) -> String {
         let mut text = String::new();
         if !std::mem::replace(&mut self.has_header, true) {
             write_help_line(&mut text, self.family.name, None, None, self.family.help);
@@ -211,7 +211,7 @@ pub struct ScrapeResponse {
     sources: Vec<Source>,
     families: std::slice::Iter<'static, &'static Family>,
     /// Index of the source to call next.
-    source: usize,
+    next_source: usize,
     /// The family being rendered, or `None` after the last chunk.
     current: Option<Exposition>,
 }
@@ -224,7 +224,7 @@ impl ScrapeResponse {
         output.extend(process.render().lines());
         let mut families = catalogue::ALL.iter();
         let current = families.next().map(|family| Exposition { family, has_header: false, slice: None, output });
-        ScrapeResponse { sources, families, source: 0, current }
+        ScrapeResponse { sources, families, next_source: 0, current }
     }
 }
 
@@ -234,9 +234,9 @@ impl Iterator for ScrapeResponse {
     fn next(&mut self) -> Option<Bytes> {
         let mut current = self.current.take()?;
         while current.output.text.len() < CHUNK_BYTES {
-            if let Some(source) = self.sources.get(self.source) {
+            if let Some(source) = self.sources.get(self.next_source) {
                 source(&mut current);
-                self.source += 1;
+                self.next_source += 1;
                 continue;
             }
             current.render_slice();
@@ -244,7 +244,7 @@ impl Iterator for ScrapeResponse {
                 let Output { format, text } = current.output;
                 return Some((if format == Format::OpenMetrics { text + "# EOF\n" } else { text }).into());
             };
-            (current.family, current.has_header, self.source) = (family, false, 0);
+            (current.family, current.has_header, self.next_source) = (family, false, 0);
         }
         let chunk = std::mem::take(&mut current.output.text);
         self.current = Some(current);

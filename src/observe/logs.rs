@@ -84,12 +84,12 @@ pub fn start_with_file(file: Option<&LogFile>, filter: Option<&str>, env_filter:
         }
     };
     let lines = OUTPUTS.get_or_init(|| Outputs { log: lines, stderr });
-    let events = tracing_subscriber::fmt::layer()
+    let event_layer = tracing_subscriber::fmt::layer()
         .with_writer(|| EventWriter(&lines.log))
         .with_ansi(on_terminal)
         // Internal errors would be written directly to stderr, which panics the logging thread if stderr is closed.
         .log_internal_errors(false);
-    let started = tracing_subscriber::registry().with(parsed).with(events).try_init();
+    let started = tracing_subscriber::registry().with(parsed).with(event_layer).try_init();
     // Only tests call this twice. The second call keeps the first filter.
     if started.is_ok() {
         std::panic::set_hook(Box::new(log_panic));

@@ -20,9 +20,9 @@ use super::ids::{BrokerId, PhysicalOffset};
 const HANDSHAKE: i32 = 1;
 const TRANSFER: i32 = 2;
 
-const HELLO_BYTES: usize = 16;
-const REPORT_BYTES: usize = 12;
-const WELCOME_BYTES: usize = 20;
+const SLAVE_HANDSHAKE_BYTES: usize = 16;
+const OFFSET_REPORT_BYTES: usize = 12;
+const MASTER_HANDSHAKE_BYTES: usize = 20;
 const TRANSFER_HEADER_BYTES: usize = 36;
 
 /// A frame that a slave sends to its master.
@@ -89,12 +89,12 @@ impl SlaveFrame {
     /// [`FrameError::Greeting`] (an invalid handshake) if the peer uses another protocol.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<SlaveFrame>, FrameError> {
         match (&buffer[..]).try_get_i32() {
-            Ok(HANDSHAKE) if buffer.len() >= HELLO_BYTES => {
+            Ok(HANDSHAKE) if buffer.len() >= SLAVE_HANDSHAKE_BYTES => {
                 buffer.advance(4);
                 let (from_last_file, is_learner) = (buffer.get_i16() == 1, buffer.get_i16() == 1);
                 Ok(Some(SlaveFrame::Hello { broker: BrokerId(buffer.get_i64()), from_last_file, is_learner }))
             }
-            Ok(TRANSFER) if buffer.len() >= REPORT_BYTES => {
+            Ok(TRANSFER) if buffer.len() >= OFFSET_REPORT_BYTES => {
                 buffer.advance(4);
                 Ok(Some(SlaveFrame::Report(PhysicalOffset(buffer.get_i64()))))
             }
@@ -138,7 +138,7 @@ impl MasterFrame {
         let Some(mut start) = buffer.get(..8) else { return Ok(None) };
         let (state, declared_length) = (start.get_i32(), start.get_i32());
         let (header_len, element_len, max_length) = match state {
-            HANDSHAKE => (WELCOME_BYTES, EPOCH_BYTES, EPOCHS_MAX * EPOCH_BYTES),
+            HANDSHAKE => (MASTER_HANDSHAKE_BYTES, EPOCH_BYTES, EPOCHS_MAX * EPOCH_BYTES),
             TRANSFER => (TRANSFER_HEADER_BYTES, 1, BODY_BYTES_MAX),
             _ => return Err(FrameError::Greeting),
         };

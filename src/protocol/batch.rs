@@ -70,12 +70,17 @@ impl<'b> Iterator for Messages<'b> {
 
 impl<'b> Messages<'b> {
     fn read(&mut self) -> Result<BatchMessage<'b>, BatchError> {
-        let length = |field, length: i64, left| BatchError::Length { index: self.index, field, length, left };
-        let truncated_error = || length("fixed part of", FIXED_FIELDS_BYTES as i64, self.rest.len());
-        let total = i32::from_be_bytes(*self.rest.first_chunk().ok_or_else(truncated_error)?);
-        let size = usize::try_from(total).unwrap_or(0);
+        let length_error = |field, length_error: i64, left| BatchError::Length {
+            index: self.index,
+            field,
+            length: length_error,
+            left,
+        };
+        let truncated_error = || length_error("fixed part of", FIXED_FIELDS_BYTES as i64, self.rest.len());
+        let declared_size = i32::from_be_bytes(*self.rest.first_chunk().ok_or_else(truncated_error)?);
+        let size = usize::try_from(declared_size).unwrap_or(0);
         if size < FIXED_FIELDS_BYTES || size > self.rest.len() {
-            return Err(length("total size", i64::from(total), self.rest.len()));
+            return Err(length_error("total size", i64::from(declared_size), self.rest.len()));
         }
         let (message, rest) = self.rest.split_at(size);
         let (flag, after) = message[12..].split_first_chunk().ok_or_else(truncated_error)?;
@@ -83,13 +88,13 @@ impl<'b> Messages<'b> {
         let body_length = i32::from_be_bytes(*body_length);
         let (body, after) = usize::try_from(body_length)
             .ok()
-            .and_then(|length| after.split_at_checked(length))
-            .ok_or_else(|| length("body length", i64::from(body_length), after.len()))?;
+            .and_then(|length_error| after.split_at_checked(length_error))
+            .ok_or_else(|| length_error("body length", i64::from(body_length), after.len()))?;
         let (declared_length, properties) =
-            after.split_first_chunk().ok_or_else(|| length("properties length of", 2, after.len()))?;
+            after.split_first_chunk().ok_or_else(|| length_error("properties length of", 2, after.len()))?;
         let declared_length = i16::from_be_bytes(*declared_length);
         if usize::try_from(declared_length).ok() != Some(properties.len()) {
-            return Err(length("properties length", i64::from(declared_length), properties.len()));
+            return Err(length_error("properties length", i64::from(declared_length), properties.len()));
         }
         self.rest = rest;
         Ok(BatchMessage { flag: i32::from_be_bytes(*flag), body, properties })

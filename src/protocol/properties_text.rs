@@ -118,7 +118,7 @@ pub fn write<'p>(pairs: impl IntoIterator<Item = (&'p str, &'p str)>) -> String 
     text
 }
 
-fn escape(character: char, is_special: bool, text: &mut String) {
+fn escape(character: char, needs_backslash: bool, text: &mut String) {
     match character {
         '\\' => text.push_str("\\\\"),
         '\n' => text.push_str("\\n"),
@@ -126,7 +126,7 @@ fn escape(character: char, is_special: bool, text: &mut String) {
         '\t' => text.push_str("\\t"),
         '\u{c}' => text.push_str("\\f"),
         _ => {
-            if is_special {
+            if needs_backslash {
                 text.push('\\');
             }
             text.push(character);

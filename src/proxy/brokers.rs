@@ -67,12 +67,12 @@ pub(super) struct Brokers {
 }
 
 impl Brokers {
-    pub(super) fn new(client: &dyn Fn() -> Client, routes: &Arc<Routes>, clock: &Arc<dyn Clock>) -> Brokers {
+    pub(super) fn new(new_client: &dyn Fn() -> Client, routes: &Arc<Routes>, clock: &Arc<dyn Clock>) -> Brokers {
         let (routes, clock) = (Arc::clone(routes), Arc::clone(clock));
         Brokers {
-            clients: new_pools(client),
+            clients: new_pools(new_client),
             permits: Mutex::default(),
-            link_client: client(),
+            link_client: new_client(),
             failed_until: Mutex::default(),
             routes,
             clock,
@@ -105,16 +105,16 @@ impl Brokers {
 
     /// Opens a connection to `master` that is dedicated to the client at `client_address`. It also creates the broker's
     /// entry in `permits`, so that `was_contacted` reports the broker.
-    pub(super) async fn link(
+    pub(super) async fn open_link(
         &self,
         master: &Master,
-        from: SocketAddr,
+        client_address: SocketAddr,
         service: Arc<dyn Service>,
     ) -> Result<Connection, Error> {
         self.permits_for(master);
         self.record_outcome(
             master,
-            self.link_client.connect_for(&master.address, from, &service).await.map_err(Error::from),
+            self.link_client.connect_for(&master.address, client_address, &service).await.map_err(Error::from),
         )
     }
 

@@ -28,7 +28,7 @@ pub(super) struct Budget {
 pub(super) struct Account {
     budget: Arc<Budget>,
     held: AtomicUsize,
-    small_responses: AtomicUsize,
+    uncharged_small_buffers: AtomicUsize,
 }
 
 /// The bytes that one request or response has charged to an `Account`. Dropping the charge releases them.
@@ -43,7 +43,11 @@ impl Budget {
     }
 
     pub(super) fn new_account(self: &Arc<Self>) -> Arc<Account> {
-        Arc::new(Account { budget: Arc::clone(self), held: AtomicUsize::new(0), small_responses: AtomicUsize::new(0) })
+        Arc::new(Account {
+            budget: Arc::clone(self),
+            held: AtomicUsize::new(0),
+            uncharged_small_buffers: AtomicUsize::new(0),
+        })
     }
 
     pub(super) fn held(&self) -> usize {
@@ -57,20 +61,20 @@ impl Account {
     }
 
     /// Charges `content` to this account until the last slice of the returned buffer is dropped.
-    pub(super) fn hold(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
+    pub(super) fn charge_buffer(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
         let mut charge = self.new_charge();
         charge.grow(content.len())?;
         Ok(charge.attach(content))
     }
 
     /// Like `charge_buffer`, but up to [`SMALL_RESPONSES_MAX`] buffers at a time are not charged.
-    pub(super) fn hold_small(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
+    pub(super) fn charge_small_buffer(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
         match self
-            .small_responses
+            .uncharged_small_buffers
             .fetch_update(Relaxed, Relaxed, |small| (small < SMALL_RESPONSES_MAX).then_some(small + 1))
         {
             Ok(_) => Ok(Bytes::from_owner(SmallBuffer { content, account: Arc::clone(self) })),
-            Err(_) => self.hold(content),
+            Err(_) => self.charge_buffer(content),
         }
     }
 
@@ -136,7 +140,7 @@ impl AsRef<[u8]> for SmallBuffer {
 
 impl Drop for SmallBuffer {
     fn drop(&mut self) {
-        self.account.small_responses.fetch_sub(1, Relaxed);
+        self.account.uncharged_small_buffers.fetch_sub(1, Relaxed);
     }
 }
 
@@ -149,7 +153,7 @@ mod tests {
         let budget = Budget::new("the limit", 16 * GUARANTEED_BYTES);
         let take_all = |_| {
             let account = budget.new_account();
-            std::iter::from_fn(|| account.hold(vec![0; GUARANTEED_BYTES]).ok()).collect()
+            std::iter::from_fn(|| account.charge_buffer(vec![0; GUARANTEED_BYTES]).ok()).collect()
         };
         let taken: [Vec<Bytes>; 6] = std::array::from_fn(take_all);
         assert_eq!(taken.each_ref().map(Vec::len), [8, 4, 2, 1, 1, 1]);
@@ -160,11 +164,11 @@ mod tests {
     #[test]
     fn a_full_account_still_allows_some_small_responses() {
         let account = Budget::new("key", GUARANTEED_BYTES).new_account();
-        let _large = account.hold(vec![0; GUARANTEED_BYTES]).unwrap();
+        let _large = account.charge_buffer(vec![0; GUARANTEED_BYTES]).unwrap();
         let mut small: Vec<_> =
-            std::iter::from_fn(|| account.hold_small(vec![0]).ok()).take(2 * SMALL_RESPONSES_MAX).collect();
+            std::iter::from_fn(|| account.charge_small_buffer(vec![0]).ok()).take(2 * SMALL_RESPONSES_MAX).collect();
         assert_eq!(small.len(), SMALL_RESPONSES_MAX);
         small.pop();
-        assert!(account.hold_small(vec![0]).is_ok());
+        assert!(account.charge_small_buffer(vec![0]).is_ok());
     }
 }

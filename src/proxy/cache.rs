@@ -30,7 +30,7 @@ pub(super) struct Cache<V> {
 
 struct Entry<V> {
     value: Arc<OnceCell<V>>,
-    requested_at: Duration,
+    last_load_started_at: Duration,
 }
 
 impl<V> Default for Cache<V> {
@@ -49,7 +49,7 @@ impl<V: Clone> Cache<V> {
         max_age: Duration,
         load: impl FnOnce() -> LoadFuture<'a, V>,
     ) -> Result<V, Error> {
-        let (cell, needs_refresh) = self.entry(name, now, max_age);
+        let (cell, needs_refresh) = self.cell_and_claim_refresh(name, now, max_age);
         match cell.get() {
             Some(cached) if !needs_refresh => Ok(cached.clone()),
             _ => Box::pin(self.load_or_refresh(name, &cell, load())).await,
@@ -83,15 +83,16 @@ impl<V: Clone> Cache<V> {
 
     /// Returns the cell for `name`, creating it if needed, and whether this caller must refresh it. The flag is true
     /// for at most one caller per `max_age`.
-    fn entry(&self, name: &str, now: Duration, max_age: Duration) -> (Arc<OnceCell<V>>, bool) {
+    fn cell_and_claim_refresh(&self, name: &str, now: Duration, max_age: Duration) -> (Arc<OnceCell<V>>, bool) {
         let mut entries = locked(&self.entries);
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(name) {
             entries.extract_if(|_, _| true).next();
         }
-        let entry = entries.entry_ref(name).or_insert_with(|| Entry { value: Arc::default(), requested_at: now });
-        let needs_refresh = now.saturating_sub(entry.requested_at) >= max_age;
+        let entry =
+            entries.entry_ref(name).or_insert_with(|| Entry { value: Arc::default(), last_load_started_at: now });
+        let needs_refresh = now.saturating_sub(entry.last_load_started_at) >= max_age;
         if needs_refresh {
-            entry.requested_at = now;
+            entry.last_load_started_at = now;
         }
         (Arc::clone(&entry.value), needs_refresh)
     }

@@ -24,7 +24,7 @@ pub(crate) fn load(options: &config::Proxy, disk: &dyn Disk) -> Result<Certifica
 
 /// Reloads the certificate files periodically until the Proxy stops. If the files are corrupt or only partly replaced,
 /// the current certificate stays in use.
-pub(super) async fn watch(shared: Arc<Shared>) {
+pub(super) async fn reload_periodically(shared: Arc<Shared>) {
     let pool = shared.env.pool.share(1, 1);
     while tokio::time::timeout(shared.options.certificate_interval, shared.env.tasks.cancelled()).await.is_err() {
         let task_shared = Arc::clone(&shared);

@@ -14,12 +14,12 @@ use crate::observe::recorder::ProcessMetrics;
 
 pub(super) struct CallMetrics {
     recorder: ProcessMetrics,
-    pub(super) connections: AtomicUsize,
+    pub(super) open_connections: AtomicUsize,
 }
 
 impl CallMetrics {
     pub(super) fn new(recorder: ProcessMetrics) -> CallMetrics {
-        CallMetrics { recorder, connections: AtomicUsize::new(0) }
+        CallMetrics { recorder, open_connections: AtomicUsize::new(0) }
     }
 
     /// Records a finished call. Method and code are constants of this program, so no client can add series.
@@ -33,21 +33,21 @@ pub struct ProxyMetrics(pub(super) Arc<Shared>);
 
 impl ProxyMetrics {
     /// Sets the gauges to their current values. `is_local` is true if this process also runs brokers.
-    pub fn record(&self, is_local: bool) {
+    pub fn update_gauges(&self, is_local: bool) {
         let ProxyMetrics(shared) = self;
         let (recorder, sessions) = (&shared.metrics.recorder, shared.sessions.all());
         let (cluster, node) = (shared.options.cluster.clone(), shared.grpc_address.to_string());
         let mode = if is_local { "local" } else { "cluster" };
         recorder.gauge(&series::PROXY_UP, &[cluster.into(), "proxy".into(), node.into(), mode.into()]).set(1.0);
         for (family, value) in [
-            (&series::PROXY_CONNECTIONS, shared.metrics.connections.load(Relaxed)),
+            (&series::PROXY_CONNECTIONS, shared.metrics.open_connections.load(Relaxed)),
             (&series::PROXY_SESSIONS, sessions.len()),
             (&series::PROXY_LONG_POLLS, shared.options.long_polls - shared.long_polls.available_permits()),
             (&series::PROXY_LEASES, sessions.iter().map(|session| session.lease_count()).sum()),
         ] {
             recorder.gauge(family, &[]).set(to_sample(value as u64));
         }
-        for (kind, budget) in [("request", &shared.request_bytes), ("response", &shared.response_bytes)] {
+        for (kind, budget) in [("request", &shared.request_budget), ("response", &shared.response_budget)] {
             recorder.gauge(&series::PROXY_BYTES, &[kind.into()]).set(to_sample(budget.held() as u64));
         }
     }

@@ -89,8 +89,8 @@ struct Shared {
     placements: placement::Placements,
     sessions: session::Sessions,
     long_polls: Semaphore,
-    request_bytes: Arc<budget::Budget>,
-    response_bytes: Arc<budget::Budget>,
+    request_budget: Arc<budget::Budget>,
+    response_budget: Arc<budget::Budget>,
     metrics: metrics::CallMetrics,
 }
 
@@ -129,18 +129,18 @@ impl Proxy {
             placements: placement::Placements::default(),
             sessions: session::Sessions::new(options.sessions_max),
             long_polls: Semaphore::new(options.long_polls),
-            request_bytes: budget::Budget::new("limits.request_bytes", options.request_bytes),
-            response_bytes: budget::Budget::new("limits.response_bytes", options.response_bytes),
+            request_budget: budget::Budget::new("limits.request_bytes", options.request_bytes),
+            response_budget: budget::Budget::new("limits.response_bytes", options.response_bytes),
             metrics: metrics::CallMetrics::new(recorder.clone()),
             owner: Arc::clone(&owner),
         });
         let remoting = (options.remoting_port != 0).then(|| remoting::open(&shared, client(), dispatch)).transpose()?;
         if !options.is_self_signed {
-            shared.spawn(TaskKind::Proxy, certificate::watch(Arc::clone(&shared)));
+            shared.spawn(TaskKind::Proxy, certificate::reload_periodically(Arc::clone(&shared)));
         }
         shared.spawn(TaskKind::Listener, grpc::accept(Arc::clone(&shared), listener.into_socket()));
         shared.spawn(TaskKind::Proxy, session::run_maintenance(Arc::clone(&shared)));
-        shared.spawn(TaskKind::Proxy, placement::watch(Arc::clone(&shared)));
+        shared.spawn(TaskKind::Proxy, placement::watch_absent_brokers(Arc::clone(&shared)));
         Ok(Proxy { shared, outgoing_tasks, remoting })
     }
 

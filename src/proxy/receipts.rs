@@ -79,7 +79,7 @@ impl fmt::Display for Receipt<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionId<'a> {
     pub(super) broker: &'a str,
-    pub(super) offset: QueueOffset,
+    pub(super) queue_offset: QueueOffset,
     pub(super) physical_offset: PhysicalOffset,
 }
 
@@ -98,7 +98,7 @@ impl<'a> TransactionId<'a> {
         let mut read = || {
             let physical_offset = PhysicalOffset(fields.next()?.parse().ok()?);
             let offset = QueueOffset(fields.next()?.parse().ok()?);
-            Some(TransactionId { broker: fields.next()?, offset, physical_offset })
+            Some(TransactionId { broker: fields.next()?, queue_offset: offset, physical_offset })
         };
         read().ok_or_else(|| {
             Error::Refused(
@@ -113,7 +113,7 @@ impl<'a> TransactionId<'a> {
 
 impl fmt::Display for TransactionId<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.broker, self.offset, self.physical_offset)
+        write!(f, "{}:{}:{}", self.broker, self.queue_offset, self.physical_offset)
     }
 }
 
@@ -129,7 +129,7 @@ pub(super) struct Delivery<'a> {
 /// A change to the invisible time of a popped message.
 #[derive(Clone, Copy)]
 pub(super) struct VisibilityChange {
-    pub(super) millis: i64,
+    pub(super) invisible_millis: i64,
     /// If set, the delivery does not count as an attempt. The name is that of Java's request header field.
     pub(super) suspend: bool,
     /// Whether the Proxy makes the change on its own initiative. Such a change must not undo what the consumer has
@@ -139,10 +139,11 @@ pub(super) struct VisibilityChange {
 
 impl VisibilityChange {
     /// Makes a message visible immediately without counting an attempt, because no consumer has processed it.
-    pub(super) const RELEASE: VisibilityChange = VisibilityChange { millis: 0, suspend: true, is_by_proxy: true };
+    pub(super) const RELEASE: VisibilityChange =
+        VisibilityChange { invisible_millis: 0, suspend: true, is_by_proxy: true };
 
-    pub(super) fn renewal(millis: i64) -> VisibilityChange {
-        VisibilityChange { millis, suspend: false, is_by_proxy: true }
+    pub(super) fn renewal(invisible_millis: i64) -> VisibilityChange {
+        VisibilityChange { invisible_millis, suspend: false, is_by_proxy: true }
     }
 }
 
@@ -173,7 +174,7 @@ impl<'a> Delivery<'a> {
             queue_id: handle.queue,
             extra_info: &handle.encode(),
             offset: handle.offset,
-            invisible_time: change.millis,
+            invisible_time: change.invisible_millis,
             lite_topic: self.lite_topic,
             suspend: change.suspend,
         };

@@ -31,7 +31,7 @@ pub(super) struct Routes {
     configured_servers: Vec<String>,
     container_servers: NameServerAddresses,
     /// The index of the NameServer to query first.
-    preferred: AtomicUsize,
+    preferred_server: AtomicUsize,
     client: Client,
     clock: Arc<dyn Clock>,
     topics: Cache<Arc<Route>>,
@@ -75,7 +75,7 @@ impl Routes {
         Routes {
             configured_servers: configured_servers.to_vec(),
             container_servers,
-            preferred: AtomicUsize::new(0),
+            preferred_server: AtomicUsize::new(0),
             client: client.clone(),
             clock: Arc::clone(clock),
             topics: Cache::default(),
@@ -127,12 +127,12 @@ impl Routes {
     pub(super) async fn request_any(&self, command: Command) -> Result<Command, Error> {
         let servers = self.servers();
         let (mut failure, mut not_found) = ("none is configured".to_owned(), None);
-        let first = self.preferred.load(Relaxed);
+        let first = self.preferred_server.load(Relaxed);
         for step in 0..servers.len() {
             let index = (first + step) % servers.len();
             let is_last_candidate = step + 1 == servers.len() && not_found.is_none();
             let timeout = if is_last_candidate { RESPONSE_TIMEOUT } else { SHORT_TIMEOUT };
-            let mut next = PreferredServerGuard { preferred: &self.preferred, index: index + 1 };
+            let mut next = PreferredServerGuard { preferred: &self.preferred_server, index: index + 1 };
             match self.client.call(&servers[index], command.clone(), timeout).await {
                 Ok(response) => {
                     next.index = index;
@@ -251,10 +251,14 @@ impl Route {
     /// Returns the next writable queue in round-robin order, preferring healthy brokers.
     pub(super) fn next_queue(&self, is_healthy: &dyn Fn(&Master) -> bool) -> Option<(&Master, QueueId)> {
         let round_robin = self.round_robin.fetch_add(1, Relaxed);
-        self.queue(is_healthy, round_robin).or_else(|| self.queue(&|_| true, round_robin))
+        self.nth_eligible_queue(is_healthy, round_robin).or_else(|| self.nth_eligible_queue(&|_| true, round_robin))
     }
 
-    fn queue(&self, is_eligible: &dyn Fn(&Master) -> bool, round_robin: usize) -> Option<(&Master, QueueId)> {
+    fn nth_eligible_queue(
+        &self,
+        is_eligible: &dyn Fn(&Master) -> bool,
+        round_robin: usize,
+    ) -> Option<(&Master, QueueId)> {
         let eligible = self.brokers.iter().filter(|broker_queues| is_eligible(&broker_queues.master));
         let total: usize = eligible.clone().map(|broker_queues| usize::from(broker_queues.write_queues)).sum();
         let mut queues = eligible.flat_map(|broker_queues| {

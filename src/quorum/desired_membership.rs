@@ -45,13 +45,18 @@ pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> 
 /// with the longest log. If there is none, the leader keeps its role, so that it can serve consumers.
 pub(super) fn transfer_for_disk_space(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
     let candidates =
-        raft.progress().filter(|(member, progress)| is_ready(raft, now, min_matched, (*member, *progress)));
+        raft.progress().filter(|(member, progress)| is_ready_successor(raft, now, min_matched, (*member, *progress)));
     candidates.max_by_key(|(_, progress)| progress.matched).map(|(to, _)| Event::Transfer { to })
 }
 
 /// Returns whether a member is responsive, has replicated the log at least up to `min_matched`, and has free disk
 /// space.
-fn is_ready(raft: &Raft, now: Moment, min_matched: PhysicalOffset, (member, progress): (MemberId, Progress)) -> bool {
+fn is_ready_successor(
+    raft: &Raft,
+    now: Moment,
+    min_matched: PhysicalOffset,
+    (member, progress): (MemberId, Progress),
+) -> bool {
     progress.matched >= min_matched && progress.has_disk_space && raft.check_transfer(now, member).is_ok()
 }
 
@@ -64,11 +69,12 @@ pub(super) fn transfer_to_preferred(
     min_matched: PhysicalOffset,
 ) -> Option<Event> {
     let more_preferred = config.preferred.iter().copied().map(MemberId).take_while(|member| *member != me);
-    let is_ready = |wanted: &MemberId| {
-        raft.progress()
-            .any(|(member, progress)| member == *wanted && is_ready(raft, now, min_matched, (member, progress)))
+    let is_ready_successor = |wanted: &MemberId| {
+        raft.progress().any(|(member, progress)| {
+            member == *wanted && is_ready_successor(raft, now, min_matched, (member, progress))
+        })
     };
-    more_preferred.into_iter().find(is_ready).map(|to| Event::Transfer { to })
+    more_preferred.into_iter().find(is_ready_successor).map(|to| Event::Transfer { to })
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::replication::epochs::{EpochSeed, Epochs};
 #[derive(Clone, Debug, Default)]
 pub struct EpochLog {
     epochs: Arc<Epochs>,
-    file: SaveTracker<Arc<Epochs>>,
+    save_tracker: SaveTracker<Arc<Epochs>>,
     /// Seed for the numbers of the epochs that this run of the broker starts.
     seed: EpochSeed,
 }
@@ -26,7 +26,7 @@ impl EpochLog {
     #[must_use]
     pub fn new(saved: Epochs, seed: EpochSeed) -> EpochLog {
         let saved = Arc::new(saved);
-        EpochLog { epochs: Arc::clone(&saved), file: SaveTracker::new(saved), seed }
+        EpochLog { epochs: Arc::clone(&saved), save_tracker: SaveTracker::new(saved), seed }
     }
 
     /// Returns the current epochs, which may not be saved yet.
@@ -72,24 +72,24 @@ impl EpochLog {
     /// Returns whether the file holds the current epochs.
     #[must_use]
     pub fn is_saved(&self) -> bool {
-        self.file.is_saved(&self.epochs)
+        self.save_tracker.is_saved(&self.epochs)
     }
 
     /// Returns the file content to write now, if any, and records that the write is in progress. Only one write is in
     /// progress at a time.
     pub fn take_unsaved(&mut self, now: Moment) -> Option<String> {
-        self.file.begin_write(now, &self.epochs).then(|| self.epochs.to_file())
+        self.save_tracker.begin_write(now, &self.epochs).then(|| self.epochs.to_file())
     }
 
     /// Returns the time at which a failed write is retried.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.file.next_deadline()
+        self.save_tracker.next_deadline()
     }
 
     /// Records the result of the write.
     pub fn on_write_finished(&mut self, now: Moment, ok: bool) {
-        self.file.on_write_finished(now, ok);
+        self.save_tracker.on_write_finished(now, ok);
     }
 }
 

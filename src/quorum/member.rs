@@ -143,8 +143,8 @@ pub struct Member {
     now: Moment,
     stage: Stage,
     /// The durable offset that was last reported to Raft.
-    durable: PhysicalOffset,
-    elections: u64,
+    reported_durable: PhysicalOffset,
+    elections_won: u64,
     /// The disk space state that was last reported to Raft.
     has_disk_space: bool,
     /// Whether corruption has removed messages from this log that other members may still have.
@@ -171,8 +171,8 @@ impl Member {
             group: group.into(),
             now,
             stage,
-            durable,
-            elections: 0,
+            reported_durable: durable,
+            elections_won: 0,
             has_disk_space: true,
             has_missing_messages: false,
             reconcile_at: now,
@@ -195,7 +195,7 @@ impl Member {
 
     /// Returns whether this replica lacks messages that another voter may have and could serve as the next leader.
     #[must_use]
-    pub fn peers_may_have_missing_messages(&self) -> bool {
+    pub fn lacks_messages_that_peers_may_have(&self) -> bool {
         self.has_missing_messages && self.raft.membership().voters.iter().any(|voter| *voter != self.me)
     }
 
@@ -232,10 +232,10 @@ impl Member {
         let mut actions = Vec::new();
         self.raft.tick(self.now, end, &mut actions);
         self.warn_if_all_voters_needed();
-        let is_discarding_log = self.raft.suspected_log_loss() == Some(SuspectedLogLoss::WholeLog)
+        let starts_discarding_log = self.raft.suspected_log_loss() == Some(SuspectedLogLoss::WholeLog)
             && !std::mem::replace(&mut self.is_discarding_log, true);
         self.apply_actions(actions, effects);
-        if is_discarding_log {
+        if starts_discarding_log {
             let reason = "the group has deleted the data that this log needs next: the broker restarts and replicates the \
                  leader's remaining log";
             return effects.push(Effect::Fail { reason: reason.to_owned() });
@@ -261,7 +261,7 @@ impl Member {
                 raft::Action::Lead { term } => {
                     self.step_down(effects);
                     self.stage = Stage::Promoting { term };
-                    self.elections += 1;
+                    self.elections_won += 1;
                     Effect::Elected { term }
                 }
                 raft::Action::Follow { term, leader } => {
@@ -305,7 +305,7 @@ impl Member {
                 (self.stage, self.reconcile_at) = (Stage::Leading { term }, self.now.plus(RECONCILE_MILLIS));
                 effects.push(Effect::Leads { term });
                 self.handle_event(end, Event::TermOpened { term, start, end: marker_end }, effects);
-                self.durable = extent.durable;
+                self.reported_durable = extent.durable;
                 self.handle_event(end, Event::Durable { end: extent.durable }, effects);
             }
             Err(error) => {
@@ -317,8 +317,8 @@ impl Member {
     }
 
     fn report_durable(&mut self, end: LogEnd, durable: PhysicalOffset, effects: &mut Vec<Effect>) {
-        if (self.is_leader() || self.raft.suspected_log_loss().is_some()) && self.durable != durable {
-            self.durable = durable;
+        if (self.is_leader() || self.raft.suspected_log_loss().is_some()) && self.reported_durable != durable {
+            self.reported_durable = durable;
             self.handle_event(end, Event::Durable { end: durable }, effects);
         }
     }
@@ -446,7 +446,7 @@ impl Member {
             term: self.raft.term(),
             leader: self.raft.leader(),
             committed: self.raft.committed(),
-            elections: self.elections,
+            elections: self.elections_won,
             needs_all_voters: self.needs_all_voters,
         }
     }

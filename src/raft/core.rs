@@ -14,7 +14,7 @@ use super::{Action, Event, HardState, LogEnd, MemberId, Membership, Message, Opt
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// Maximum number of messages waiting for the hard state to be saved. A group has fewer members than this.
-const DEFERRED_MAX: usize = 64;
+const AWAITING_SAVE_MAX: usize = 64;
 
 /// How long a member with an empty log waits for all voters before a majority is enough, in maximum election timeouts.
 const BOOTSTRAP_ELECTION_TIMEOUTS: i64 = 5;
@@ -78,7 +78,7 @@ pub struct Raft {
     reported_role: ReportedRole,
     reported_committed: PhysicalOffset,
     /// Messages that are sent once the hard state on which they depend is on disk.
-    deferred: Vec<(MemberId, Message)>,
+    awaiting_save: Vec<(MemberId, Message)>,
     outbox: Vec<(MemberId, Message)>,
     members_changed: bool,
 }
@@ -130,7 +130,7 @@ impl Raft {
             rng,
             reported_role: ReportedRole::Nothing,
             reported_committed: committed,
-            deferred: Vec::new(),
+            awaiting_save: Vec::new(),
             outbox: Vec::new(),
             members_changed: false,
         }
@@ -155,7 +155,7 @@ impl Raft {
             Event::Following { term, end } => self.on_following(term, end),
             Event::DiskFailed { reason: _ } => self.on_disk_failure(now),
             Event::DiskSpace { has_disk_space } => self.has_disk_space = has_disk_space,
-            Event::Transfer { to } => self.begin_transfer(now, to),
+            Event::Transfer { to } => self.begin_transfer_if_allowed(now, to),
             Event::Change { change } => self.change_membership(change),
         }
         self.emit_actions(now, log, actions);
@@ -183,7 +183,7 @@ impl Raft {
         let save_retry = self.save_retry_at.unwrap_or(never);
         let role_deadline = match &self.state {
             _ if self.has_disk_failed => never,
-            State::Leader(leader_state) => self.leader_deadline(leader_state),
+            State::Leader(leader_state) => self.next_leader_deadline(leader_state),
             _ if !self.is_voter() => never,
             State::Follower => self.election_at,
             State::PreCandidate(tally) | State::Candidate(tally) => self.election_at.min(tally.resend_at),
@@ -319,7 +319,7 @@ impl Raft {
         assert!(term > self.hard_state.term, "terms must increase: {term} after {}", self.hard_state.term);
         self.hard_state.term = term;
         self.hard_state.voted_for = None;
-        self.deferred.clear();
+        self.awaiting_save.clear();
         self.become_follower(now, None);
         self.verified_end = PhysicalOffset(0);
         self.leader_committed = PhysicalOffset(0);
@@ -362,9 +362,9 @@ impl Raft {
             return self.send(to, message);
         }
         let kind = std::mem::discriminant(&message);
-        self.deferred.retain(|(other, queued)| *other != to || std::mem::discriminant(queued) != kind);
-        if self.deferred.len() < DEFERRED_MAX {
-            self.deferred.push((to, message));
+        self.awaiting_save.retain(|(other, queued)| *other != to || std::mem::discriminant(queued) != kind);
+        if self.awaiting_save.len() < AWAITING_SAVE_MAX {
+            self.awaiting_save.push((to, message));
         }
     }
 
@@ -375,7 +375,7 @@ impl Raft {
         self.saving = None;
         let before = std::mem::replace(&mut self.saved, hard_state);
         if self.saved == self.hard_state {
-            self.outbox.append(&mut self.deferred);
+            self.outbox.append(&mut self.awaiting_save);
         }
         if self.saved.membership != before.membership {
             self.members_changed = true;
@@ -440,7 +440,7 @@ impl Raft {
     fn on_disk_failure(&mut self, now: Moment) {
         self.transfer_immediately();
         self.has_disk_failed = true;
-        self.deferred.clear();
+        self.awaiting_save.clear();
         self.become_follower(now, None);
     }
 

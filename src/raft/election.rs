@@ -25,7 +25,7 @@ const VOTE_EXTENSION_TIMEOUTS_MAX: i64 = 2;
 #[derive(Debug)]
 pub(super) struct VoteTally {
     /// Members that granted a trusted vote.
-    pub(super) granted: BTreeSet<MemberId>,
+    pub(super) trusted: BTreeSet<MemberId>,
     /// Members that granted their vote but may have lost log data. Their votes count only if all voters agree.
     pub(super) conditional: BTreeSet<MemberId>,
     /// When requests are resent to the members that have not granted a vote, so that a lost message does not cost an
@@ -40,12 +40,12 @@ pub(super) struct VoteTally {
 
 impl VoteTally {
     fn record_vote(&mut self, member: MemberId, is_trusted: bool) {
-        let list = if is_trusted { &mut self.granted } else { &mut self.conditional };
+        let list = if is_trusted { &mut self.trusted } else { &mut self.conditional };
         list.insert(member);
     }
 
     fn has_vote_from(&self, member: MemberId) -> bool {
-        self.granted.contains(&member) || self.conditional.contains(&member)
+        self.trusted.contains(&member) || self.conditional.contains(&member)
     }
 
     fn is_unanimous(&self, membership: &Membership) -> bool {
@@ -65,7 +65,7 @@ impl Raft {
             }
             return self.start_pre_vote(now, log);
         }
-        let next_resend = now.plus(self.resend_millis());
+        let next_resend = now.plus(self.resend_interval_millis());
         let (State::PreCandidate(tally) | State::Candidate(tally)) = &mut self.state else { return };
         if tally.resend_at <= now {
             tally.resend_at = next_resend;
@@ -82,13 +82,13 @@ impl Raft {
         self.election_at <= now || matches!(&self.state, State::Candidate(tally) if has_stalled(tally))
     }
 
-    fn resend_millis(&self) -> i64 {
+    fn resend_interval_millis(&self) -> i64 {
         (self.options.heartbeat_millis / 2).max(1)
     }
 
     /// Returns a random timeout far below the election timeout, so that after a split vote the candidates retry soon
     /// and at different times.
-    fn vote_timeout_millis(&mut self) -> i64 {
+    fn draw_vote_timeout_millis(&mut self) -> i64 {
         self.rng.between(self.options.heartbeat_millis, 3 * self.options.heartbeat_millis)
     }
 
@@ -100,9 +100,9 @@ impl Raft {
     fn new_tally(&self, now: Moment, is_transfer: bool) -> VoteTally {
         let (granted, conditional) = Default::default();
         VoteTally {
-            granted,
+            trusted: granted,
             conditional,
-            resend_at: now.plus(self.resend_millis()),
+            resend_at: now.plus(self.resend_interval_millis()),
             is_transfer,
             started_at: now,
             has_rejection: false,
@@ -113,7 +113,7 @@ impl Raft {
     /// disrupt the group when it returns.
     fn start_pre_vote(&mut self, now: Moment, log: LogEnd) {
         self.leader = None;
-        self.election_at = now.plus(self.vote_timeout_millis());
+        self.election_at = now.plus(self.draw_vote_timeout_millis());
         let mut tally = self.new_tally(now, false);
         tally.record_vote(self.me, self.is_vote_trusted(now));
         self.state = State::PreCandidate(tally);
@@ -126,7 +126,7 @@ impl Raft {
         // While a newer membership is being saved, the election would use the wrong voters. The next attempt uses the
         // right ones.
         let is_membership_saved = self.hard_state.membership == self.saved.membership;
-        let wins = matches!(&self.state, State::PreCandidate(tally) if self.would_win(now, tally, log));
+        let wins = matches!(&self.state, State::PreCandidate(tally) if self.has_won_pre_vote(now, tally, log));
         if wins && is_membership_saved {
             self.start_election(now, false, log);
         }
@@ -136,7 +136,7 @@ impl Raft {
     /// Returns whether the pre-vote succeeded. During bootstrap, a member with an empty log needs all voters: otherwise
     /// two empty voters could outvote a third that holds a former master's log, of which they know nothing, and
     /// truncate that log.
-    fn would_win(&self, now: Moment, tally: &VoteTally, log: LogEnd) -> bool {
+    fn has_won_pre_vote(&self, now: Moment, tally: &VoteTally, log: LogEnd) -> bool {
         let is_bootstrapping = log.end == PhysicalOffset(0) && now < self.bootstrap_until;
         self.is_elected_by(tally) && (!is_bootstrapping || tally.is_unanimous(&self.saved.membership))
     }
@@ -146,15 +146,15 @@ impl Raft {
     #[must_use]
     pub fn needs_all_voters(&self) -> bool {
         let (State::PreCandidate(tally) | State::Candidate(tally)) = &self.state else { return false };
-        let all_votes = tally.granted.union(&tally.conditional).copied().collect();
+        let all_votes = tally.trusted.union(&tally.conditional).copied().collect();
         self.is_quorum(&all_votes) && !self.is_elected_by(tally)
     }
 
     /// Returns whether the votes elect this member. That takes a majority of voters without suspected log loss, or all
     /// voters, in which case no better log exists. In a group that never had a leader, any majority is enough.
     fn is_elected_by(&self, tally: &VoteTally) -> bool {
-        let all_votes = || tally.granted.union(&tally.conditional).copied().collect();
-        self.is_quorum(&tally.granted)
+        let all_votes = || tally.trusted.union(&tally.conditional).copied().collect();
+        self.is_quorum(&tally.trusted)
             || tally.is_unanimous(&self.saved.membership)
             || self.is_bootstrapping() && self.is_quorum(&all_votes())
     }
@@ -194,13 +194,18 @@ impl Raft {
     /// Returns whether a candidate may become leader. Its log must be at least as up to date as this member's (Raft
     /// 5.4.1), and its membership must be at least as new. The candidate and this member must both be voters in that
     /// membership.
-    fn is_eligible_candidate(&self, from: MemberId, (other, own): (LogEnd, LogEnd), membership: &Membership) -> bool {
+    fn is_eligible_candidate(
+        &self,
+        from: MemberId,
+        (candidate_log, own_log): (LogEnd, LogEnd),
+        membership: &Membership,
+    ) -> bool {
         let own_membership = &self.hard_state.membership;
         // Equal ids with different content mean that the members were configured with different `dLegerPeers`, so no
         // majority is meaningful.
-        let is_known = membership.id > own_membership.id || membership == own_membership;
+        let is_membership_current = membership.id > own_membership.id || membership == own_membership;
         let both_vote = membership.voters.contains(&self.me) && membership.voters.contains(&from);
-        other >= own && is_known && both_vote
+        candidate_log >= own_log && is_membership_current && both_vote
     }
 
     /// Handles [`Message::PreVote`].
@@ -215,7 +220,7 @@ impl Raft {
         let is_leader = matches!(self.state, State::Leader(_));
         let granted = term > self.hard_state.term
             && !is_leader
-            && !self.is_in_leader_lease(now)
+            && !self.has_recent_leader_contact(now)
             && self.is_eligible_candidate(from, logs, &membership);
         let requested_term = if granted && !self.is_vote_trusted(now) { Term(0) } else { term };
         self.adopt_membership(now, membership);
@@ -237,7 +242,7 @@ impl Raft {
     ) {
         if term > self.hard_state.term {
             self.adopt_term(now, term);
-            self.election_at = self.election_at.min(now.plus(self.resend_millis()));
+            self.election_at = self.election_at.min(now.plus(self.resend_interval_millis()));
         }
         self.adopt_membership(now, membership);
         let (is_trusted, is_conditional) = (requested_term == self.hard_state.term.next(), requested_term == Term(0));
@@ -266,7 +271,7 @@ impl Raft {
             return self.send(from, Message::VoteAnswer { term: self.hard_state.term, granted: false });
         }
         let is_repeated = term == self.hard_state.term && self.hard_state.voted_for == Some(from);
-        let has_live_leader = self.is_in_leader_lease(now) || matches!(self.state, State::Leader(_));
+        let has_live_leader = self.has_recent_leader_contact(now) || matches!(self.state, State::Leader(_));
         if has_live_leader && !is_transfer && !is_repeated {
             // A leader is alive, and even adopting the candidate's term would disrupt it (Raft thesis 4.2.3).
             return;
@@ -312,7 +317,7 @@ impl Raft {
 
     /// Counts a candidate's own vote once it is on disk. Called after every save.
     pub(super) fn count_own_vote(&mut self, now: Moment) {
-        let resend_at = now.plus(self.resend_millis());
+        let resend_at = now.plus(self.resend_interval_millis());
         let State::Candidate(tally) = &mut self.state else { return };
         let is_saved = self.saved.term == self.hard_state.term && self.saved.voted_for == Some(self.me);
         if is_saved && !tally.has_vote_from(self.me) {
@@ -320,7 +325,7 @@ impl Raft {
             let save_millis = now.since(tally.started_at);
             // Allow for two writes: a voter may have to save the term first and then its vote.
             self.extend_vote_timeout(2 * save_millis);
-            self.election_at = now.plus(self.vote_timeout_millis() + self.vote_extension_millis);
+            self.election_at = now.plus(self.draw_vote_timeout_millis() + self.vote_extension_millis);
             self.count_vote(now, self.me, self.is_vote_trusted(now));
         }
     }

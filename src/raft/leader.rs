@@ -46,7 +46,7 @@ pub(super) struct LeaderState {
     pub(super) progress: BTreeMap<MemberId, Progress>,
     /// Removed members that have not yet confirmed their removal. They still get heartbeats.
     pub(super) leaving: BTreeSet<MemberId>,
-    pub(super) heartbeat_at: Moment,
+    pub(super) next_heartbeat_at: Moment,
     pub(super) transfer: Option<Transfer>,
 }
 
@@ -71,7 +71,7 @@ impl Raft {
             durable: PhysicalOffset(0),
             progress: BTreeMap::new(),
             leaving: BTreeSet::new(),
-            heartbeat_at: now,
+            next_heartbeat_at: now,
             transfer: None,
         });
         self.send_heartbeats(now);
@@ -83,16 +83,16 @@ impl Raft {
         self.become_follower(now, None);
     }
 
-    pub(super) fn leader_deadline(&self, leader_state: &LeaderState) -> Moment {
+    pub(super) fn next_leader_deadline(&self, leader_state: &LeaderState) -> Moment {
         let transfer = leader_state.transfer.map_or(Moment(i64::MAX), |transfer| transfer.deadline);
         // The leader's own acknowledgement never expires, so any time far in the future can stand in for it.
-        leader_state.heartbeat_at.min(self.step_down_deadline(Moment(i64::MAX / 2), leader_state)).min(transfer)
+        leader_state.next_heartbeat_at.min(self.step_down_deadline(Moment(i64::MAX / 2), leader_state)).min(transfer)
     }
 
     /// Runs the leader's timers: stepping down, abandoning a transfer and sending heartbeats.
     pub(super) fn tick_leader(&mut self, now: Moment) {
         let State::Leader(leader_state) = &self.state else { return };
-        let (heartbeat_at, step_down_at) = (leader_state.heartbeat_at, self.step_down_deadline(now, leader_state));
+        let (heartbeat_at, step_down_at) = (leader_state.next_heartbeat_at, self.step_down_deadline(now, leader_state));
         if step_down_at <= now {
             return self.step_down(now);
         }
@@ -104,7 +104,7 @@ impl Raft {
 
     fn send_heartbeats(&mut self, now: Moment) {
         let State::Leader(leader_state) = &mut self.state else { return };
-        leader_state.heartbeat_at = now.plus(self.options.heartbeat_millis);
+        leader_state.next_heartbeat_at = now.plus(self.options.heartbeat_millis);
         let membership = self.saved.membership.clone();
         let mut others: BTreeSet<MemberId> = membership.members().chain(leader_state.leaving.iter().copied()).collect();
         others.remove(&self.me);
@@ -179,7 +179,7 @@ impl Raft {
     }
 
     /// Returns whether the membership belongs to this term and a majority of the voters has it on disk.
-    pub(super) fn is_membership_installed(&self, leader_state: &LeaderState) -> bool {
+    pub(super) fn is_membership_saved_by_majority(&self, leader_state: &LeaderState) -> bool {
         let id = self.saved.membership.id;
         let has_membership = |member: &MemberId| match *member == self.me {
             true => true,

@@ -39,7 +39,7 @@ impl Raft {
     }
 
     /// Returns whether this voter has heard from a leader so recently that it must still refuse to vote.
-    pub(super) fn is_in_leader_lease(&self, now: Moment) -> bool {
+    pub(super) fn has_recent_leader_contact(&self, now: Moment) -> bool {
         self.last_leader_contact.is_some_and(|contact| now.since(contact) < self.options.election_min_millis)
     }
 }

@@ -85,7 +85,7 @@ impl Raft {
         let has_committed = leader_state.term_start.is_some_and(|opened| self.committed >= opened.marker_end);
         let is_replicated = self.replicated_end(leader_state) >= self.committed;
         let is_saved = self.hard_state.membership == self.saved.membership;
-        if !(has_committed && is_replicated && is_saved && self.is_membership_installed(leader_state)) {
+        if !(has_committed && is_replicated && is_saved && self.is_membership_saved_by_majority(leader_state)) {
             return Err(ChangeRefused::PreviousChangePending);
         }
         self.saved.membership.with_change(change)
@@ -115,7 +115,7 @@ impl Raft {
         }
         leader_state.leaving.retain(|member| !membership.contains(*member));
         // Send a heartbeat now, because no further change is possible until a majority has this membership.
-        leader_state.heartbeat_at = now;
+        leader_state.next_heartbeat_at = now;
         leader_state.voters_since = now;
         self.tick_leader(now);
     }

@@ -39,7 +39,7 @@ fn responses(raft: &mut Raft, now: i64, from: u32, message: Message) -> Vec<Mess
     responses
 }
 
-fn vote(term: i32, epoch: i32, end: i64, is_transfer: bool) -> Message {
+fn vote_request(term: i32, epoch: i32, end: i64, is_transfer: bool) -> Message {
     let log = LogEnd { epoch: Term(epoch), end: PhysicalOffset(end) };
     Message::Vote { term: Term(term), log, membership: member().membership().clone(), takes_over: is_transfer }
 }
@@ -58,43 +58,43 @@ fn a_vote_requires_an_up_to_date_log() {
     let check = |message: Message, expected: Vec<Message>| {
         assert_eq!(responses(&mut member(), 0, 1, message.clone()), expected, "{message:?}");
     };
-    check(vote(3, 2, 100, false), vote_response(3, true));
-    check(vote(3, 3, 10, false), vote_response(3, true));
-    check(vote(3, 2, 99, false), vote_response(3, false));
-    check(vote(3, 1, 900, false), vote_response(3, false));
-    check(vote(2, 2, 100, false), vote_response(2, true));
-    check(vote(1, 2, 100, false), vote_response(2, false));
-    check(vote(i32::MAX, 2, 100, false), vec![]);
+    check(vote_request(3, 2, 100, false), vote_response(3, true));
+    check(vote_request(3, 3, 10, false), vote_response(3, true));
+    check(vote_request(3, 2, 99, false), vote_response(3, false));
+    check(vote_request(3, 1, 900, false), vote_response(3, false));
+    check(vote_request(2, 2, 100, false), vote_response(2, true));
+    check(vote_request(1, 2, 100, false), vote_response(2, false));
+    check(vote_request(i32::MAX, 2, 100, false), vec![]);
 }
 
 #[test]
 fn a_vote_is_given_once_in_a_term() {
     let mut raft = member();
-    assert_eq!(responses(&mut raft, 0, 1, vote(3, 2, 100, false)), vote_response(3, true));
-    assert_eq!(responses(&mut raft, 0, 2, vote(3, 2, 900, false)), vote_response(3, false));
-    assert_eq!(responses(&mut raft, 0, 1, vote(3, 2, 100, false)), vote_response(3, true));
-    assert_eq!(responses(&mut raft, 0, 2, vote(4, 2, 900, false)), vote_response(4, true));
+    assert_eq!(responses(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vote_response(3, true));
+    assert_eq!(responses(&mut raft, 0, 2, vote_request(3, 2, 900, false)), vote_response(3, false));
+    assert_eq!(responses(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vote_response(3, true));
+    assert_eq!(responses(&mut raft, 0, 2, vote_request(4, 2, 900, false)), vote_response(4, true));
 }
 
 #[test]
 fn a_voter_with_a_live_leader_ignores_vote_requests() {
     let mut raft = member();
     responses(&mut raft, 0, 1, heartbeat(2, 0));
-    assert_eq!(responses(&mut raft, 999, 2, vote(3, 2, 100, false)), vec![]);
+    assert_eq!(responses(&mut raft, 999, 2, vote_request(3, 2, 100, false)), vec![]);
     assert_eq!((raft.term(), raft.leader()), (Term(2), Some(MemberId(1))));
-    assert_eq!(responses(&mut raft, 999, 2, vote(3, 2, 100, true)), vote_response(3, true));
+    assert_eq!(responses(&mut raft, 999, 2, vote_request(3, 2, 100, true)), vote_response(3, true));
     let mut raft = member();
     responses(&mut raft, 0, 1, heartbeat(2, 0));
-    assert_eq!(responses(&mut raft, 1_000, 2, vote(3, 2, 100, false)), vote_response(3, true));
+    assert_eq!(responses(&mut raft, 1_000, 2, vote_request(3, 2, 100, false)), vote_response(3, true));
     let mut raft = member();
     responses(&mut raft, 0, 1, heartbeat(2, 0));
     handle(&mut raft, 10, Event::ProcessEnded { member: MemberId(1) });
-    assert_eq!(responses(&mut raft, 10, 2, vote(3, 2, 100, false)), vote_response(3, true));
+    assert_eq!(responses(&mut raft, 10, 2, vote_request(3, 2, 100, false)), vote_response(3, true));
 }
 
 #[test]
 fn a_pre_vote_changes_nothing() {
-    let request_vote = |raft: &mut Raft, now, term| {
+    let is_pre_vote_granted = |raft: &mut Raft, now, term| {
         let membership = member().membership().clone();
         let saved = raft.saved().clone();
         let message = Message::PreVote { term: Term(term), log: LOG, membership: membership.clone() };
@@ -104,9 +104,13 @@ fn a_pre_vote_changes_nothing() {
         actual == [response(true)]
     };
     let mut raft = member();
-    assert!(request_vote(&mut raft, 0, 3) && request_vote(&mut raft, 0, 9) && !request_vote(&mut raft, 0, 2));
+    assert!(
+        is_pre_vote_granted(&mut raft, 0, 3)
+            && is_pre_vote_granted(&mut raft, 0, 9)
+            && !is_pre_vote_granted(&mut raft, 0, 2)
+    );
     responses(&mut raft, 0, 1, heartbeat(2, 0));
-    assert!(!request_vote(&mut raft, 999, 3) && request_vote(&mut raft, 1_000, 3));
+    assert!(!is_pre_vote_granted(&mut raft, 999, 3) && is_pre_vote_granted(&mut raft, 1_000, 3));
 }
 
 #[test]
@@ -123,10 +127,10 @@ fn a_follower_commits_only_what_matches_the_leader() {
 }
 
 #[test]
-fn a_learner_and_a_broken_member_do_not_vote() {
+fn a_learner_and_a_member_with_a_failed_disk_do_not_vote() {
     let mut raft = member();
     handle(&mut raft, 0, Event::DiskFailed { reason: "no".to_owned() });
-    assert_eq!(responses(&mut raft, 0, 1, vote(3, 2, 100, false)), vec![]);
+    assert_eq!(responses(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vec![]);
     assert_eq!(raft.next_deadline(), Moment(i64::MAX));
     let mut membership = Membership::initial([MemberId(1), MemberId(2)]);
     membership.learners.insert(MemberId(0));
@@ -372,7 +376,7 @@ fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
     assert_eq!(responses(&mut raft, 10_000, 1, heartbeat(2, 0)).len(), 1);
     // The member has voted in this term with its new disk, so it has lost no state of the term.
     let mut raft = new();
-    responses(&mut raft, 10, 1, vote(3, 2, 100, false));
+    responses(&mut raft, 10, 1, vote_request(3, 2, 100, false));
     assert_eq!(responses(&mut raft, 20, 1, heartbeat(3, 0)).len(), 1);
 }
 

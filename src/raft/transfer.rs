@@ -71,7 +71,7 @@ impl Raft {
     }
 
     /// Handles [`super::Event::Transfer`].
-    pub(super) fn begin_transfer(&mut self, now: Moment, to: MemberId) {
+    pub(super) fn begin_transfer_if_allowed(&mut self, now: Moment, to: MemberId) {
         if self.check_transfer(now, to).is_ok() {
             self.set_transfer(now, to);
         }
@@ -88,7 +88,7 @@ impl Raft {
     /// successor.
     pub(super) fn advance_transfer(&mut self, now: Moment, log: LogEnd) {
         let State::Leader(leader_state) = &self.state else { return };
-        if leader_state.transfer.is_none() && !self.is_voter() && self.is_membership_installed(leader_state) {
+        if leader_state.transfer.is_none() && !self.is_voter() && self.is_membership_saved_by_majority(leader_state) {
             match self.most_advanced_voter() {
                 Some(to) => self.set_transfer(now, to),
                 None => return self.step_down(now),

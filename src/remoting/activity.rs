@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     /// Incremented by every read and write that transferred bytes.
-    pub(super) progress: AtomicU32,
+    pub(super) io_count: AtomicU32,
     /// Incremented for every complete frame received.
-    pub(super) frames: AtomicU32,
+    pub(super) frames_received: AtomicU32,
     /// Whether part of a frame has arrived and the rest is still missing.
-    pub(super) in_frame: AtomicBool,
+    pub(super) has_partial_frame: AtomicBool,
     /// Whether the socket's send buffer is full.
-    pub(super) blocked: AtomicBool,
+    pub(super) is_write_blocked: AtomicBool,
     /// Whether writes are blocked and no bytes were transferred between the last two sweeps. The sweep sets this flag.
     pub(super) stalled: AtomicBool,
 }

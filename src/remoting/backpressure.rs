@@ -22,9 +22,9 @@ pub(super) struct ReadThrottle {
     reserved: usize,
     /// Bytes charged to the budget for responses that were read but are not yet in the connection's outbox (its queue
     /// of commands to write).
-    charged: usize,
+    charged_bytes: usize,
     /// The estimated size of the next response, taken from the previous one.
-    expected: usize,
+    response_bytes_estimate: usize,
     /// Waiting reads, in order of arrival.
     waiters: VecDeque<oneshot::Sender<()>>,
 }
@@ -33,7 +33,7 @@ pub(super) struct ReadThrottle {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadLimits<'b> {
     /// No further reads start for a peer that holds this many bytes.
-    pub(super) per_peer: usize,
+    pub(super) per_peer_bytes: usize,
     /// The budget of all peers. A peer may hold at most as much as remains available to the others.
     pub(super) shared: &'b Budget,
 }
@@ -53,8 +53,8 @@ impl Default for ReadThrottle {
         ReadThrottle {
             in_flight: 0,
             reserved: 0,
-            charged: 0,
-            expected: RESPONSE_ESTIMATE_MIN,
+            charged_bytes: 0,
+            response_bytes_estimate: RESPONSE_ESTIMATE_MIN,
             waiters: VecDeque::new(),
         }
     }
@@ -63,8 +63,8 @@ impl Default for ReadThrottle {
 impl ReadThrottle {
     /// Returns whether a read may begin for a peer that has `queued` bytes waiting to be written.
     pub(super) fn permission(&self, queued: usize, limits: ReadLimits<'_>) -> ReadPermission {
-        let (held, available) = (queued + self.reserved + self.charged, limits.shared.available());
-        if held >= limits.per_peer {
+        let (held, available) = (queued + self.reserved + self.charged_bytes, limits.shared.available());
+        if held >= limits.per_peer_bytes {
             ReadPermission::WaitForPeer
         } else if available == 0 || held > available {
             ReadPermission::WaitForOthers
@@ -104,8 +104,8 @@ impl ReadThrottle {
 
     fn reserve(&mut self, limits: ReadLimits<'_>) {
         self.in_flight += 1;
-        self.reserved += self.expected;
-        limits.shared.acquire(self.expected);
+        self.reserved += self.response_bytes_estimate;
+        limits.shared.acquire(self.response_bytes_estimate);
     }
 
     /// Ends a read and releases its reservation. `bytes_read` is the size of the response, if any, which is accounted
@@ -116,7 +116,7 @@ impl ReadThrottle {
         self.reserved -= reserved;
         shared.release(reserved);
         if let Some(bytes) = bytes_read {
-            self.expected = bytes.max(RESPONSE_ESTIMATE_MIN);
+            self.response_bytes_estimate = bytes.max(RESPONSE_ESTIMATE_MIN);
         }
     }
 
@@ -125,12 +125,12 @@ impl ReadThrottle {
     }
 
     pub(super) fn charge(&mut self, bytes: usize, shared: &Budget) {
-        self.charged += bytes;
+        self.charged_bytes += bytes;
         shared.acquire(bytes);
     }
 
     pub(super) fn refund(&mut self, bytes: usize, shared: &Budget) {
-        self.charged -= bytes;
+        self.charged_bytes -= bytes;
         shared.release(bytes);
     }
 
@@ -154,7 +154,7 @@ mod tests {
     /// bytes.
     fn peak_queued_bytes(response_bytes: usize, limit: usize) -> usize {
         let budget = Budget::new(limit);
-        let limits = ReadLimits { per_peer: MIB, shared: &budget };
+        let limits = ReadLimits { per_peer_bytes: MIB, shared: &budget };
         let (mut throttle, mut queued, mut peak) = (ReadThrottle::default(), 0, 0);
         let mut grants: Vec<_> = (0..40).map(|_| throttle.begin(queued, limits)).collect();
         for _ in 0..40 {

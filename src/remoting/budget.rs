@@ -14,7 +14,7 @@ pub(super) struct Budget {
     limit: usize,
     has_waiters: AtomicBool,
     /// Waiters are woken when this many bytes have been released, or when usage drops to zero.
-    wake_after: usize,
+    wake_after_bytes: usize,
     /// Bytes released since the last wakeup.
     released: AtomicUsize,
     /// At most one waker per connection, so bounded by the number of connections.
@@ -27,7 +27,7 @@ impl Budget {
             used: AtomicUsize::new(0),
             limit,
             has_waiters: AtomicBool::new(false),
-            wake_after: 0,
+            wake_after_bytes: 0,
             released: AtomicUsize::new(0),
             waiters: Mutex::default(),
         }
@@ -36,7 +36,7 @@ impl Budget {
     /// Creates a budget that wakes its waiters only after 1/256 of the limit has been released, which suits short-lived
     /// bytes with many waiters. Call [`Budget::wake_waiters`] periodically for waiters that need less than that.
     pub(super) fn with_batched_wakeups(limit: usize) -> Budget {
-        Budget { wake_after: limit / 256, ..Budget::new(limit) }
+        Budget { wake_after_bytes: limit / 256, ..Budget::new(limit) }
     }
 
     /// Accounts for `bytes` that are already in memory; this may exceed the limit.
@@ -57,7 +57,7 @@ impl Budget {
         assert!(before >= bytes, "released {bytes} bytes, but only {before} were acquired");
         if self.has_waiters.load(Ordering::SeqCst) && before - bytes < self.limit {
             let released = self.released.fetch_add(bytes, Ordering::SeqCst) + bytes;
-            if released >= self.wake_after || before == bytes {
+            if released >= self.wake_after_bytes || before == bytes {
                 self.wake_waiters();
             }
         }

@@ -11,7 +11,7 @@ use tokio::net::lookup_host;
 
 use super::driver::Driver;
 use super::local::{self, Endpoint};
-use super::open_set::OpenSet;
+use super::open_set::OpenConnections;
 use super::request::{Request, Service};
 use super::transport::Transport;
 use super::{CallError, Connection, Counters};
@@ -40,7 +40,7 @@ struct Shared {
     clock: Arc<dyn Clock>,
     service: Arc<dyn Service>,
     counters: Arc<Counters>,
-    open: Arc<OpenSet>,
+    open_connections: Arc<OpenConnections>,
     peers: Mutex<HashMap<String, Arc<Peer>>>,
 }
 
@@ -92,10 +92,14 @@ impl Client {
             clock,
             service: service.unwrap_or_else(|| Arc::new(NoService)),
             counters: Arc::default(),
-            open: Arc::default(),
+            open_connections: Arc::default(),
             peers: Mutex::default(),
         });
-        tasks.spawn(TaskKind::Outgoing, owner, sweep(Arc::clone(&shared.open), Arc::clone(transport), tasks.clone()));
+        tasks.spawn(
+            TaskKind::Outgoing,
+            owner,
+            run_timeout_sweeps(Arc::clone(&shared.open_connections), Arc::clone(transport), tasks.clone()),
+        );
         Client { shared }
     }
 
@@ -111,7 +115,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`].
     pub async fn call(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {
-        let (connection, remaining) = match self.connected(address) {
+        let (connection, remaining) = match self.existing_connection(address) {
             Some(connection) => (connection, timeout),
             None => {
                 let started = self.shared.clock.monotonic();
@@ -138,7 +142,7 @@ impl Client {
     /// # Errors
     /// Returns [`CallError::Connect`] if connecting fails, or if the backoff after an earlier failure has not elapsed.
     pub async fn connect(&self, address: &str) -> Result<Connection, CallError> {
-        match self.connected(address) {
+        match self.existing_connection(address) {
             Some(connection) => Ok(connection),
             None => self.connect_within(address, CONNECT_TIMEOUT).await,
         }
@@ -158,7 +162,7 @@ impl Client {
 
     /// Closes the connection to `address`, if there is one; the next call makes a new one.
     pub fn close(&self, address: &str, reason: &'static str) {
-        if let Some(connection) = self.connected(address) {
+        if let Some(connection) = self.existing_connection(address) {
             connection.close(reason);
         }
     }
@@ -170,9 +174,9 @@ impl Client {
         self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
     }
 
-    fn connected(&self, address: &str) -> Option<Connection> {
+    fn existing_connection(&self, address: &str) -> Option<Connection> {
         let peer = self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner).get(address).cloned()?;
-        peer.connected()
+        peer.open_connection()
     }
 
     async fn connect_within(&self, address: &str, timeout: Duration) -> Result<Connection, CallError> {
@@ -185,7 +189,7 @@ impl Client {
     async fn connect_shared(&self, address: &str) -> Result<Connection, CallError> {
         let peer = self.peer(address)?;
         let mut backoff = peer.backoff.lock().await;
-        if let Some(connection) = peer.connected() {
+        if let Some(connection) = peer.open_connection() {
             return Ok(connection);
         }
         let now = self.shared.clock.monotonic();
@@ -213,7 +217,7 @@ impl Client {
     fn peer(&self, address: &str) -> Result<Arc<Peer>, CallError> {
         let mut peers = self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if !peers.contains_key(address) && peers.len() >= PEERS_MAX {
-            peers.retain(|_, peer| peer.connected().is_some());
+            peers.retain(|_, peer| peer.open_connection().is_some());
             if peers.len() >= PEERS_MAX {
                 return Err(connect_error(address, format!("already connected to {PEERS_MAX} addresses")));
             }
@@ -259,7 +263,7 @@ impl Client {
         shared.transport.local_ports.with_port(to, |port| {
             let permit = self.acquire_permit()?;
             let connection = Connection::new(to, from, &shared.transport, &shared.counters);
-            Ok(local::connect(Endpoint::new(connection, service, &shared.open), port, permit))
+            Ok(local::connect(Endpoint::new(connection, service, &shared.open_connections), port, permit))
         })
     }
 
@@ -273,7 +277,8 @@ impl Client {
 
     fn start(&self, stream: Stream, service: Arc<dyn Service>) -> io::Result<Connection> {
         let (shared, permit) = (&self.shared, self.acquire_permit()?);
-        let driver = Driver::new(stream, service, &shared.open, &shared.counters, (&shared.transport, permit))?;
+        let driver =
+            Driver::new(stream, service, &shared.open_connections, &shared.counters, (&shared.transport, permit))?;
         let connection = driver.connection().clone();
         drop(shared.tasks.spawn(TaskKind::Connection, &shared.owner, driver.run()));
         Ok(connection)
@@ -281,7 +286,7 @@ impl Client {
 }
 
 impl Peer {
-    fn connected(&self) -> Option<Connection> {
+    fn open_connection(&self) -> Option<Connection> {
         let connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
         connection.as_ref().filter(|connection| !connection.is_closed()).cloned()
     }
@@ -297,8 +302,8 @@ impl ConnectBackoff {
     }
 }
 
-async fn sweep(open: Arc<OpenSet>, transport: Arc<Transport>, tasks: Tasks) {
-    let mut interval = OpenSet::interval(transport.limits());
+async fn run_timeout_sweeps(open: Arc<OpenConnections>, transport: Arc<Transport>, tasks: Tasks) {
+    let mut interval = OpenConnections::sweep_timer(transport.limits());
     let cancelled = tasks.cancelled();
     tokio::pin!(cancelled);
     loop {

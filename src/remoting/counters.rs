@@ -82,7 +82,7 @@ pub struct Counters {
     /// `write` calls that wrote bytes.
     pub writes: AtomicU64,
     /// Bytes held now for frames that have not arrived completely.
-    pub(super) partial: AtomicUsize,
+    pub(super) partial_frame_bytes: AtomicUsize,
     closed: [AtomicU64; CloseReason::ALL.len()],
 }
 

@@ -21,7 +21,7 @@ use std::task::{Context, Poll};
 use super::connection::{OutboxWork, ParkRequest};
 use super::counters::add;
 use super::inbound::{DecodeError, Decoded, Inbound, ReadOutcome};
-use super::open_set::{OpenSet, OpenSetGuard};
+use super::open_set::{OpenConnectionGuard, OpenConnections};
 use super::outbound::{BufferedSocket, Outbound};
 use super::request::{ReplySlot, Request, Service};
 use super::transport::Transport;
@@ -42,9 +42,9 @@ pub(super) struct Driver {
     service: Arc<dyn Service>,
     inbound: Inbound,
     /// Weight (accounted bytes) of the commands written since the task last took work.
-    written: usize,
-    reason: CloseReason,
-    _registration: OpenSetGuard,
+    written_bytes: usize,
+    close_reason: CloseReason,
+    _registration: OpenConnectionGuard,
     _permit: Permit,
 }
 
@@ -64,7 +64,7 @@ impl Driver {
     pub(super) fn new(
         stream: Stream,
         service: Arc<dyn Service>,
-        set: &Arc<OpenSet>,
+        set: &Arc<OpenConnections>,
         counters: &Arc<Counters>,
         (transport, permit): (&Arc<Transport>, Permit),
     ) -> io::Result<Driver> {
@@ -72,15 +72,15 @@ impl Driver {
         add(&counters.accepted, 1);
         add(&counters.active, 1);
         Ok(Driver {
-            _registration: OpenSetGuard::new(set, &connection),
+            _registration: OpenConnectionGuard::new(set, &connection),
             _permit: permit,
             socket: Some(Box::new(BufferedSocket { stream, outbound: Outbound::default() })),
             connection,
             service,
             inbound: Inbound::default(),
-            written: 0,
+            written_bytes: 0,
             // This stays the reason if the task is dropped or panics before `run` completes.
-            reason: CloseReason::Panicked,
+            close_reason: CloseReason::Panicked,
         })
     }
 
@@ -90,12 +90,12 @@ impl Driver {
 
     /// Runs until the connection ends.
     pub(super) async fn run(mut self) {
-        self.reason = std::future::poll_fn(|context| self.poll(context)).await;
+        self.close_reason = std::future::poll_fn(|context| self.poll(context)).await;
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
         loop {
-            let mut work = self.connection.take_work(std::mem::take(&mut self.written), &mut self.socket);
+            let mut work = self.connection.take_work(std::mem::take(&mut self.written_bytes), &mut self.socket);
             for grant in work.granted_reads.drain(..) {
                 // Each grant lets a throttled store read begin. The task that waits for it can be gone only if the
                 // process is stopping.
@@ -127,7 +127,7 @@ impl Driver {
             wake_on_commands: !blocked,
             wake_on_capacity: read_state == ReadState::InflightLimit,
             draining,
-            written: std::mem::take(&mut self.written),
+            written: std::mem::take(&mut self.written_bytes),
         };
         Ok(!self.connection.park(context.waker(), park, &mut self.socket))
     }
@@ -139,10 +139,10 @@ impl Driver {
             return Ok(false);
         }
         let flushed = outbound.poll_flush(context, stream, &self.connection);
-        self.connection.activity().blocked.store(flushed.is_pending(), Ordering::Relaxed);
+        self.connection.activity().is_write_blocked.store(flushed.is_pending(), Ordering::Relaxed);
         match flushed {
             Poll::Ready(Ok(written)) => {
-                self.written += written;
+                self.written_bytes += written;
                 Ok(false)
             }
             Poll::Ready(Err(error)) => Err(self.io_error("write", &error)),
@@ -160,11 +160,11 @@ impl Driver {
         }
         let transport = Arc::clone(self.connection.transport());
         let stream = &mut owned_socket(&mut self.socket)?.stream;
-        let mut read = self.inbound.poll_read(context, stream, self.connection.partial_budget());
+        let mut read = self.inbound.poll_read(context, stream, self.connection.partial_frame_budget());
         if let Poll::Ready(Ok(ReadOutcome::NoMemory)) = read {
-            transport.partial.register_waiter(self.connection.id(), context.waker());
+            transport.partial_frame_budget.register_waiter(self.connection.id(), context.waker());
             // Bytes may have been released just before the waker was registered.
-            read = self.inbound.poll_read(context, stream, self.connection.partial_budget());
+            read = self.inbound.poll_read(context, stream, self.connection.partial_frame_budget());
         }
         match read {
             Poll::Pending => Ok(ReadState::Empty),
@@ -172,14 +172,14 @@ impl Driver {
             Poll::Ready(Ok(ReadOutcome::Eof)) => Err(CloseReason::Peer),
             Poll::Ready(Ok(ReadOutcome::NoMemory)) => {
                 // Time spent waiting for memory must not count toward the peer's slow-frame timeout.
-                self.connection.activity().in_frame.store(false, Ordering::Relaxed);
+                self.connection.activity().has_partial_frame.store(false, Ordering::Relaxed);
                 Ok(ReadState::Paused)
             }
             Poll::Ready(Ok(ReadOutcome::Bytes(bytes))) => {
                 let counters = self.connection.counters();
                 add(&counters.reads, 1);
                 add(&counters.bytes_in, bytes);
-                self.connection.activity().progress.fetch_add(1, Ordering::Relaxed);
+                self.connection.activity().io_count.fetch_add(1, Ordering::Relaxed);
                 self.dispatch_frames(context)?;
                 Ok(ReadState::Progress)
             }
@@ -196,7 +196,7 @@ impl Driver {
             if !self.connection.has_request_capacity() {
                 break ReadState::InflightLimit;
             }
-            let requests = &self.connection.transport().requests;
+            let requests = &self.connection.transport().request_budget;
             if requests.is_exhausted() {
                 requests.register_waiter(self.connection.id(), context.waker());
                 // Bytes may have been released just before the waker was registered.
@@ -208,18 +208,18 @@ impl Driver {
                 Ok(Decoded::Frame { command, length }) => {
                     dispatched += 1;
                     add(&self.connection.counters().frames_in, 1);
-                    self.connection.activity().frames.fetch_add(1, Ordering::Relaxed);
+                    self.connection.activity().frames_received.fetch_add(1, Ordering::Relaxed);
                     deliver(&self.connection, &*self.service, command, length);
                 }
-                Ok(Decoded::ProxySource(source)) => self.connection.set_proxied(source),
+                Ok(Decoded::ProxySource(source)) => self.connection.set_proxy_source(source),
                 Ok(Decoded::Incomplete) => break ReadState::Empty,
                 Err(error) => return Err(self.on_decode_error(&error)),
             }
         };
-        self.inbound.compact_and_account(dispatched > 0, self.connection.partial_budget());
+        self.inbound.compact_and_account(dispatched > 0, self.connection.partial_frame_budget());
         self.connection
             .activity()
-            .in_frame
+            .has_partial_frame
             .store(read_state == ReadState::Empty && !self.inbound.is_empty(), Ordering::Relaxed);
         Ok(if dispatched > 0 && read_state != ReadState::Empty { ReadState::Progress } else { read_state })
     }
@@ -284,8 +284,8 @@ pub(super) fn deliver(connection: &Connection, service: &dyn Service, command: C
 /// Cleans up a closed connection: notifies its waiters, updates the counters and finally notifies the service.
 pub(super) fn finish_connection(connection: &Connection, service: &dyn Service, reason: CloseReason) {
     let transport = connection.transport();
-    transport.requests.remove_waiter(connection.id());
-    transport.outbound.remove_waiter(connection.id());
+    transport.request_budget.remove_waiter(connection.id());
+    transport.outbound_budget.remove_waiter(connection.id());
     let reason = connection.finish(reason);
     let counters = connection.counters();
     counters.active.fetch_sub(1, Ordering::Relaxed);
@@ -295,8 +295,8 @@ pub(super) fn finish_connection(connection: &Connection, service: &dyn Service, 
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.inbound.clear(self.connection.partial_budget());
-        self.connection.transport().partial.remove_waiter(self.connection.id());
-        finish_connection(&self.connection, &*self.service, self.reason);
+        self.inbound.clear(self.connection.partial_frame_budget());
+        self.connection.transport().partial_frame_budget.remove_waiter(self.connection.id());
+        finish_connection(&self.connection, &*self.service, self.close_reason);
     }
 }

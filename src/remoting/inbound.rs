@@ -18,11 +18,11 @@ use crate::protocol::command::Command;
 use crate::protocol::frame::{self, FrameError};
 
 /// Maximum number of bytes per read, so that one busy peer cannot monopolize the thread.
-const READ_MAX: usize = 64 * 1024;
+const READ_BYTES_MAX: usize = 64 * 1024;
 
 /// Length from which a frame counts as big. A big frame is read into a buffer of its own that grows as its bytes
 /// arrive.
-const BIG_FRAME: usize = READ_MAX;
+const BIG_FRAME_BYTES: usize = READ_BYTES_MAX;
 
 /// After a read of at least this many bytes, the next read goes directly into a new buffer instead of `SCRATCH`.
 const LARGE_READ_BYTES: usize = 8 * 1024;
@@ -30,7 +30,7 @@ const LARGE_READ_BYTES: usize = 8 * 1024;
 thread_local! {
     /// Small frames are read here and copied into a buffer of their exact length. An idle connection thus holds no
     /// buffer, and a waiting request does not keep a shared 64 KiB buffer alive.
-    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_MAX].into_boxed_slice());
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES_MAX].into_boxed_slice());
 }
 
 /// The receiving side of a connection. All memory that it holds between reads is charged to the process-wide budget.
@@ -38,13 +38,13 @@ thread_local! {
 pub(super) struct Inbound {
     buffer: BytesMut,
     /// Bytes charged to the budget: the buffer's capacity, or the whole length of the big frame in it.
-    budgeted: usize,
+    charged_bytes: usize,
     /// Length of the big frame that is being read, once the budget has granted it. Otherwise 0.
-    reserved: usize,
+    big_frame_bytes: usize,
     /// Whether the check for a PROXY header at the start of the connection is complete.
     is_past_proxy_header: bool,
     /// The size of the last read, used to predict the next one.
-    last_read: usize,
+    last_read_bytes: usize,
 }
 
 /// The result of one read.
@@ -93,7 +93,7 @@ impl Inbound {
         ready!(stream.poll_read_ready(context))?;
         match self.big_frame_missing() {
             Some(missing) => self.poll_read_big(context, stream, budget, missing),
-            None if self.last_read >= LARGE_READ_BYTES => self.poll_read_direct(context, stream),
+            None if self.last_read_bytes >= LARGE_READ_BYTES => self.poll_read_direct(context, stream),
             None => self.poll_read_small(context, stream),
         }
     }
@@ -102,7 +102,7 @@ impl Inbound {
     /// earlier decode attempt.
     fn big_frame_missing(&self) -> Option<usize> {
         let length = u32::from_be_bytes(*self.buffer.first_chunk()?) as usize + 4;
-        let is_big = self.is_past_proxy_header && (BIG_FRAME..=frame::MAX_FRAME).contains(&length);
+        let is_big = self.is_past_proxy_header && (BIG_FRAME_BYTES..=frame::MAX_FRAME).contains(&length);
         is_big.then(|| length.saturating_sub(self.buffer.len())).filter(|missing| *missing > 0)
     }
 
@@ -114,7 +114,7 @@ impl Inbound {
             if bytes.is_empty() {
                 return Poll::Ready(Ok(ReadOutcome::Eof));
             }
-            self.last_read = bytes.len();
+            self.last_read_bytes = bytes.len();
             self.buffer = concat(&self.buffer, bytes, 0);
             Poll::Ready(Ok(ReadOutcome::Bytes(bytes.len())))
         })
@@ -123,10 +123,10 @@ impl Inbound {
     /// Reads from a busy peer without copying, into a buffer 1.5 times the size of the last read. Decoded frames share
     /// that buffer, so it is kept only if at least half of it was filled.
     fn poll_read_direct(&mut self, context: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<ReadOutcome>> {
-        let spare = (self.last_read + self.last_read / 2).min(READ_MAX);
+        let spare = (self.last_read_bytes + self.last_read_bytes / 2).min(READ_BYTES_MAX);
         let mut larger = concat(&self.buffer, &[], spare);
         let bytes = ready!(poll_read_buf(Pin::new(stream), context, &mut larger))?;
-        self.last_read = bytes;
+        self.last_read_bytes = bytes;
         self.buffer = if bytes >= spare / 2 { larger } else { concat(&larger, &[], 0) };
         Poll::Ready(Ok(if bytes == 0 { ReadOutcome::Eof } else { ReadOutcome::Bytes(bytes) }))
     }
@@ -140,16 +140,16 @@ impl Inbound {
         budget: PortBudget<'_>,
         missing: usize,
     ) -> Poll<io::Result<ReadOutcome>> {
-        if self.reserved == 0 {
+        if self.big_frame_bytes == 0 {
             let length = self.buffer.len() + missing;
-            if !budget.try_acquire(length - self.budgeted) {
+            if !budget.try_acquire(length - self.charged_bytes) {
                 return Poll::Ready(Ok(ReadOutcome::NoMemory));
             }
-            self.budgeted = length;
-            self.reserved = length;
+            self.charged_bytes = length;
+            self.big_frame_bytes = length;
         }
         if self.buffer.capacity() == self.buffer.len() {
-            let more = missing.min(self.buffer.len().max(READ_MAX));
+            let more = missing.min(self.buffer.len().max(READ_BYTES_MAX));
             self.buffer = concat(&self.buffer, &[], more);
         }
         match ready!(poll_read_buf(Pin::new(stream), context, &mut self.buffer))? {
@@ -186,18 +186,18 @@ impl Inbound {
     pub(super) fn compact_and_account(&mut self, frames_consumed: bool, budget: PortBudget<'_>) {
         if self.buffer.is_empty() {
             // A big frame is read exactly to its end, so an empty buffer means that no big frame is in progress.
-            self.reserved = 0;
+            self.big_frame_bytes = 0;
             self.buffer = BytesMut::new();
         } else if frames_consumed {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
-        let held_bytes = self.buffer.capacity().max(self.reserved);
-        if held_bytes > self.budgeted {
-            budget.acquire(held_bytes - self.budgeted);
-        } else if held_bytes < self.budgeted {
-            budget.release(self.budgeted - held_bytes);
+        let held_bytes = self.buffer.capacity().max(self.big_frame_bytes);
+        if held_bytes > self.charged_bytes {
+            budget.acquire(held_bytes - self.charged_bytes);
+        } else if held_bytes < self.charged_bytes {
+            budget.release(self.charged_bytes - held_bytes);
         }
-        self.budgeted = held_bytes;
+        self.charged_bytes = held_bytes;
     }
 
     /// Frees the buffer and releases its budget when the connection has ended.

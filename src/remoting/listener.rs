@@ -15,7 +15,7 @@ use super::counters::add;
 use super::driver::Driver;
 use super::greeting::Greeter;
 use super::local_ports::PortRegistration;
-use super::open_set::OpenSet;
+use super::open_set::OpenConnections;
 use super::request::Service;
 use super::transport::Transport;
 use crate::env::{self, AcceptError, AcceptedConnection, Acceptor, TaskKind, Tasks};
@@ -94,13 +94,13 @@ pub(super) struct Port {
     pub(super) service: Arc<dyn Service>,
     pub(super) transport: Arc<Transport>,
     pub(super) tasks: Tasks,
-    pub(super) open: Arc<OpenSet>,
+    pub(super) open: Arc<OpenConnections>,
 }
 
 impl Port {
     async fn run(self, socket: TcpListener, greeter: Option<Arc<dyn Greeter>>, registration: PortRegistration) {
         let mut acceptor = Acceptor::new(socket, &self.owner, self.transport.connection_limit());
-        let mut sweep = OpenSet::interval(self.transport.limits());
+        let mut sweep = OpenConnections::sweep_timer(self.transport.limits());
         let cancelled = self.tasks.cancelled();
         tokio::pin!(cancelled);
         loop {

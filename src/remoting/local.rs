@@ -17,7 +17,7 @@ use std::task::{Context, Poll};
 use super::counters::add;
 use super::driver::{deliver, finish_connection};
 use super::listener::Port;
-use super::open_set::{OpenSet, OpenSetGuard};
+use super::open_set::{OpenConnectionGuard, OpenConnections};
 use super::outgoing::Outgoing;
 use super::request::Service;
 use super::{CloseReason, Connection};
@@ -41,7 +41,7 @@ pub(super) struct Endpoint {
     draining: bool,
     /// Whether this end's service is handling a request, in which case a panic is attributed to this end.
     is_serving: bool,
-    _registration: OpenSetGuard,
+    _registration: OpenConnectionGuard,
 }
 
 /// The task of a local connection.
@@ -84,12 +84,12 @@ impl LocalConnection {
 }
 
 impl Endpoint {
-    pub(super) fn new(connection: Connection, service: &Arc<dyn Service>, set: &Arc<OpenSet>) -> Endpoint {
+    pub(super) fn new(connection: Connection, service: &Arc<dyn Service>, set: &Arc<OpenConnections>) -> Endpoint {
         let counters = connection.counters();
         add(&counters.accepted, 1);
         add(&counters.active, 1);
         Endpoint {
-            _registration: OpenSetGuard::new(set, &connection),
+            _registration: OpenConnectionGuard::new(set, &connection),
             service: Arc::clone(service),
             connection,
             pending: VecDeque::new(),
@@ -138,7 +138,7 @@ impl Endpoint {
         }
         if count > 0 {
             for connection in [&self.connection, &other.connection] {
-                connection.activity().progress.fetch_add(1, Ordering::Relaxed);
+                connection.activity().io_count.fetch_add(1, Ordering::Relaxed);
             }
         }
         count > 0
@@ -149,7 +149,7 @@ impl Endpoint {
         if self.draining || !self.connection.has_request_capacity() {
             return false;
         }
-        let requests = &self.connection.transport().requests;
+        let requests = &self.connection.transport().request_budget;
         if requests.is_exhausted() {
             requests.register_waiter(self.connection.id(), context.waker());
         }

@@ -18,7 +18,7 @@ use super::{CloseReason, Connection, ConnectionId, Limits};
 /// The connections of one port, or the outgoing ones of a client. A set has one timer, so ten thousand idle connections
 /// cost one scan every few seconds instead of a timer each.
 #[derive(Debug, Default)]
-pub(super) struct OpenSet {
+pub(super) struct OpenConnections {
     entries: Mutex<HashMap<ConnectionId, Entry>>,
     emptied: Notify,
 }
@@ -33,8 +33,8 @@ struct Entry {
 /// or was still receiving the same frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct SweepHistory {
-    progress: u32,
-    frames: u32,
+    io_count: u32,
+    frames_received: u32,
     idle_count: u32,
     same_frame_count: u32,
 }
@@ -43,10 +43,10 @@ struct SweepHistory {
 /// and `frames_received` counts complete frames.
 #[derive(Clone, Copy, Debug)]
 struct ActivitySample {
-    progress: u32,
-    frames: u32,
-    in_frame: bool,
-    blocked: bool,
+    io_count: u32,
+    frames_received: u32,
+    has_partial_frame: bool,
+    is_write_blocked: bool,
     /// Whether some of the peer's requests have no response yet.
     has_requests_in_flight: bool,
 }
@@ -56,21 +56,26 @@ struct ActivitySample {
 struct SweepRules {
     idle_sweeps: u32,
     slow_frame_sweeps: u32,
-    partial_budget_low: bool,
-    outbound_budget_exhausted: bool,
+    partial_frame_memory_low: bool,
+    outbound_memory_exhausted: bool,
 }
 
 /// Updates a connection's history with a new sample and returns the reason to close it, if any. Pure.
 fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) -> (SweepHistory, Option<CloseReason>) {
     // A peer that awaits a response and is not blocking writes is not idle, because this side is the slow one.
-    let is_idle = sample.progress == history.progress && (sample.blocked || !sample.has_requests_in_flight);
+    let is_idle = sample.io_count == history.io_count && (sample.is_write_blocked || !sample.has_requests_in_flight);
     let idle_count = if is_idle { history.idle_count + 1 } else { 0 };
-    let same_frame = sample.in_frame && sample.frames == history.frames;
+    let same_frame = sample.has_partial_frame && sample.frames_received == history.frames_received;
     let same_frame_count = if same_frame { history.same_frame_count + 1 } else { 0 };
-    let after = SweepHistory { progress: sample.progress, frames: sample.frames, idle_count, same_frame_count };
-    let frame_limit = if rules.partial_budget_low { rules.slow_frame_sweeps } else { rules.idle_sweeps };
-    let blocked_limit = if rules.outbound_budget_exhausted { rules.slow_frame_sweeps } else { rules.idle_sweeps };
-    let reason = if sample.blocked && idle_count >= blocked_limit {
+    let after = SweepHistory {
+        io_count: sample.io_count,
+        frames_received: sample.frames_received,
+        idle_count,
+        same_frame_count,
+    };
+    let frame_limit = if rules.partial_frame_memory_low { rules.slow_frame_sweeps } else { rules.idle_sweeps };
+    let blocked_limit = if rules.outbound_memory_exhausted { rules.slow_frame_sweeps } else { rules.idle_sweeps };
+    let reason = if sample.is_write_blocked && idle_count >= blocked_limit {
         Some(CloseReason::SlowPeer)
     } else if idle_count >= rules.idle_sweeps {
         Some(CloseReason::Idle)
@@ -88,8 +93,8 @@ impl SweepRules {
         SweepRules {
             idle_sweeps: sweep_count(limits.idle, interval),
             slow_frame_sweeps: sweep_count(limits.slow_frame, interval),
-            partial_budget_low: transport.partial.is_over_half_used(),
-            outbound_budget_exhausted: transport.outbound.is_exhausted(),
+            partial_frame_memory_low: transport.partial_frame_budget.is_over_half_used(),
+            outbound_memory_exhausted: transport.outbound_budget.is_exhausted(),
         }
     }
 }
@@ -100,7 +105,7 @@ fn sweep_count(time: Duration, interval: Duration) -> u32 {
     u32::try_from(time.as_micros() / interval.as_micros().max(1)).unwrap_or(u32::MAX - 1) + 1
 }
 
-impl OpenSet {
+impl OpenConnections {
     pub(super) fn insert(&self, connection: Connection) {
         let entry = Entry { connection, history: SweepHistory::default() };
         self.entries.lock().unwrap_or_else(PoisonError::into_inner).insert(entry.connection.id(), entry);
@@ -118,7 +123,7 @@ impl OpenSet {
 
     /// Creates the sweep timer. Missed sweeps are not caught up, so peers do not time out because the whole process was
     /// paused.
-    pub(super) fn interval(limits: &Limits) -> Interval {
+    pub(super) fn sweep_timer(limits: &Limits) -> Interval {
         let mut interval = tokio::time::interval(limits.sweep_interval());
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         interval
@@ -131,14 +136,14 @@ impl OpenSet {
         for entry in self.entries.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
             let activity = entry.connection.activity();
             let sample = ActivitySample {
-                progress: activity.progress.load(Ordering::Relaxed),
-                frames: activity.frames.load(Ordering::Relaxed),
-                in_frame: activity.in_frame.load(Ordering::Relaxed),
-                blocked: activity.blocked.load(Ordering::Relaxed),
+                io_count: activity.io_count.load(Ordering::Relaxed),
+                frames_received: activity.frames_received.load(Ordering::Relaxed),
+                has_partial_frame: activity.has_partial_frame.load(Ordering::Relaxed),
+                is_write_blocked: activity.is_write_blocked.load(Ordering::Relaxed),
                 has_requests_in_flight: entry.connection.has_requests_in_flight(),
             };
             let (history, reason) = evaluate(entry.history, sample, rules);
-            activity.stalled.store(sample.blocked && history.idle_count > 0, Ordering::Relaxed);
+            activity.stalled.store(sample.is_write_blocked && history.idle_count > 0, Ordering::Relaxed);
             entry.history = history;
             closing.extend(reason.map(|reason| (entry.connection.clone(), reason)));
         }
@@ -185,19 +190,19 @@ impl OpenSet {
 
 /// Removes a connection from its set when the task ends for any reason.
 #[derive(Debug)]
-pub(super) struct OpenSetGuard {
-    set: Arc<OpenSet>,
+pub(super) struct OpenConnectionGuard {
+    set: Arc<OpenConnections>,
     connection: ConnectionId,
 }
 
-impl OpenSetGuard {
-    pub(super) fn new(set: &Arc<OpenSet>, connection: &Connection) -> OpenSetGuard {
+impl OpenConnectionGuard {
+    pub(super) fn new(set: &Arc<OpenConnections>, connection: &Connection) -> OpenConnectionGuard {
         set.insert(connection.clone());
-        OpenSetGuard { set: Arc::clone(set), connection: connection.id() }
+        OpenConnectionGuard { set: Arc::clone(set), connection: connection.id() }
     }
 }
 
-impl Drop for OpenSetGuard {
+impl Drop for OpenConnectionGuard {
     fn drop(&mut self) {
         self.set.remove(self.connection);
     }
@@ -210,8 +215,8 @@ mod tests {
     const RULES: SweepRules = SweepRules {
         idle_sweeps: 8,
         slow_frame_sweeps: 2,
-        partial_budget_low: false,
-        outbound_budget_exhausted: false,
+        partial_frame_memory_low: false,
+        outbound_memory_exhausted: false,
     };
 
     /// Evaluates one sample per sweep. `expected` is the number of the sweep (starting at 1) that closes the connection
@@ -234,8 +239,8 @@ mod tests {
         assert_eq!(closed, expected);
     }
 
-    fn sample(progress: u32, frames: u32, in_frame: bool, blocked: bool) -> ActivitySample {
-        ActivitySample { progress, frames, in_frame, blocked, has_requests_in_flight: false }
+    fn sample(io_count: u32, frames_received: u32, has_partial_frame: bool, is_write_blocked: bool) -> ActivitySample {
+        ActivitySample { io_count, frames_received, has_partial_frame, is_write_blocked, has_requests_in_flight: false }
     }
 
     #[test]
@@ -248,8 +253,9 @@ mod tests {
 
     #[test]
     fn a_peer_awaiting_a_response_stays_open_unless_it_stops_reading() {
-        let awaiting_response = |blocked| {
-            (0..20).map(move |_| ActivitySample { has_requests_in_flight: true, ..sample(0, 0, false, blocked) })
+        let awaiting_response = |is_write_blocked| {
+            (0..20)
+                .map(move |_| ActivitySample { has_requests_in_flight: true, ..sample(0, 0, false, is_write_blocked) })
         };
         check(RULES, awaiting_response(false), None);
         check(RULES, awaiting_response(true), Some((8, CloseReason::SlowPeer)));
@@ -259,13 +265,13 @@ mod tests {
     fn a_slow_frame_times_out_earlier_when_memory_is_low() {
         let trickling = || (1..40).map(|n| sample(n, 5, true, false));
         check(RULES, trickling(), Some((9, CloseReason::SlowFrame)));
-        check(SweepRules { partial_budget_low: true, ..RULES }, trickling(), Some((3, CloseReason::SlowFrame)));
+        check(SweepRules { partial_frame_memory_low: true, ..RULES }, trickling(), Some((3, CloseReason::SlowFrame)));
     }
 
     #[test]
     fn a_blocked_peer_times_out_earlier_when_memory_is_exhausted() {
         let stuck = || (0..40).map(|_| sample(3, 3, false, true));
         check(RULES, stuck(), Some((9, CloseReason::SlowPeer)));
-        check(SweepRules { outbound_budget_exhausted: true, ..RULES }, stuck(), Some((3, CloseReason::SlowPeer)));
+        check(SweepRules { outbound_memory_exhausted: true, ..RULES }, stuck(), Some((3, CloseReason::SlowPeer)));
     }
 }

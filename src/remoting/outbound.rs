@@ -20,7 +20,7 @@ use crate::protocol::frame;
 const SLICES_MAX: usize = 64;
 
 /// Body pieces up to this size are copied after their header, because copying 2 KiB costs less than two more slices.
-const COPY_MAX: usize = 2048;
+const COPY_BYTES_MAX: usize = 2048;
 
 /// Initial buffer capacity per command, sized for a send response; the buffer grows if necessary.
 const HEADER_BYTES_ESTIMATE: usize = 400;
@@ -74,7 +74,7 @@ impl Outbound {
             let command = command.build();
             frame::encode_head(&command, &mut headers);
             for piece in command.body.pieces() {
-                if piece.len() <= COPY_MAX {
+                if piece.len() <= COPY_BYTES_MAX {
                     headers.extend_from_slice(piece);
                 } else {
                     self.pieces.push_back(headers.split().freeze());
@@ -101,7 +101,7 @@ impl Outbound {
             }
             add(&connection.counters().writes, 1);
             add(&connection.counters().bytes_out, written);
-            connection.activity().progress.fetch_add(1, Ordering::Relaxed);
+            connection.activity().io_count.fetch_add(1, Ordering::Relaxed);
             self.advance(written);
         }
         self.pieces = VecDeque::new();

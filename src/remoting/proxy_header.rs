@@ -9,10 +9,10 @@ const V1_START: &[u8] = b"PROXY ";
 /// Longest v1 line with its CRLF, as the specification fixes it.
 const V1_LENGTH_MAX: usize = 107;
 const V2_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
-const V2_FIXED: usize = 16;
+const V2_FIXED_BYTES: usize = 16;
 /// Maximum accepted length of a v2 header after its fixed part. The specification allows 65535 bytes, but real headers
 /// with TLVs need only a few hundred.
-const V2_REST_MAX: usize = 4096;
+const V2_REST_BYTES_MAX: usize = 4096;
 
 /// The result of checking a connection's first bytes for a PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ fn detect_v1(input: &[u8]) -> Detected {
 }
 
 fn detect_v2(input: &[u8]) -> Detected {
-    let Some((fixed, rest)) = input.split_first_chunk::<V2_FIXED>() else {
+    let Some((fixed, rest)) = input.split_first_chunk::<V2_FIXED_BYTES>() else {
         return Detected::Incomplete;
     };
     let [.., version_command, family, high, low] = *fixed;
@@ -75,13 +75,13 @@ fn detect_v2(input: &[u8]) -> Detected {
     if version_command >> 4 != 2 {
         return Detected::Invalid("PROXY v2 header of another version");
     }
-    if rest_length > V2_REST_MAX {
+    if rest_length > V2_REST_BYTES_MAX {
         return Detected::Invalid("PROXY v2 header of more than 4096 bytes");
     }
     let Some(addresses) = rest.get(..rest_length) else {
         return Detected::Incomplete;
     };
-    let length = V2_FIXED + rest_length;
+    let length = V2_FIXED_BYTES + rest_length;
     match (version_command & 0x0f, family >> 4) {
         (0, _) | (1, 0 | 3) => Detected::Header { length, source: None },
         (1, 1) => with_source(length, source_v4(addresses)),

@@ -18,18 +18,18 @@ const TOO_MANY_CONNECTIONS: &str =
 #[derive(Debug)]
 pub struct Transport {
     limits: Limits,
-    connection_ids: AtomicU64,
+    last_connection_id: AtomicU64,
     /// The limit on open connections, incoming and outgoing: [`Limits::connections`], or lower if the process may not
     /// open that many files.
     connection_limit: Arc<ConnectionLimit>,
     /// The number of lanes that share the request budget; see `set_lane_count`.
     lane_count: AtomicUsize,
     /// Bytes of requests in flight.
-    pub(super) requests: Budget,
+    pub(super) request_budget: Budget,
     /// Bytes of frames that have not arrived completely.
-    pub(super) partial: Budget,
+    pub(super) partial_frame_budget: Budget,
     /// Bytes waiting to be written.
-    pub(super) outbound: Budget,
+    pub(super) outbound_budget: Budget,
     pub(super) log_limiter: LogRateLimiter,
     pub(super) local_ports: LocalPorts,
 }
@@ -43,12 +43,12 @@ impl Transport {
     pub fn new(limits: Limits) -> Arc<Transport> {
         assert!(limits.partial_bytes >= 2 * MAX_FRAME, "partial_bytes is less than two frames");
         Arc::new(Transport {
-            connection_ids: AtomicU64::new(0),
+            last_connection_id: AtomicU64::new(0),
             connection_limit: ConnectionLimit::new(limits.connections, WhenFull::Close(TOO_MANY_CONNECTIONS)),
             lane_count: AtomicUsize::new(1),
-            requests: Budget::new(limits.request_bytes),
-            partial: Budget::with_batched_wakeups(limits.partial_bytes),
-            outbound: Budget::with_batched_wakeups(limits.outbound_bytes),
+            request_budget: Budget::new(limits.request_bytes),
+            partial_frame_budget: Budget::with_batched_wakeups(limits.partial_bytes),
+            outbound_budget: Budget::with_batched_wakeups(limits.outbound_bytes),
             log_limiter: LogRateLimiter::default(),
             local_ports: LocalPorts::default(),
             limits,
@@ -70,23 +70,23 @@ impl Transport {
     /// Returns the bytes of requests in flight.
     #[must_use]
     pub fn request_bytes(&self) -> usize {
-        self.requests.used()
+        self.request_budget.used()
     }
 
     /// Bytes held for frames that have not arrived completely.
     #[must_use]
     pub fn partial_bytes(&self) -> usize {
-        self.partial.used()
+        self.partial_frame_budget.used()
     }
 
     /// Bytes waiting to be written.
     #[must_use]
     pub fn outbound_bytes(&self) -> usize {
-        self.outbound.used()
+        self.outbound_budget.used()
     }
 
     pub(super) fn next_connection_id(&self) -> ConnectionId {
-        ConnectionId(self.connection_ids.fetch_add(1, Ordering::Relaxed) + 1)
+        ConnectionId(self.last_connection_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Sets the number of lanes that share [`Limits::request_bytes`]. A lane is a class of requests with its own
@@ -108,7 +108,7 @@ impl Transport {
     /// Returns the bytes of requests that one lane may hold now.
     pub(super) fn request_share(&self) -> usize {
         let guaranteed = self.limits.request_bytes / 4;
-        let available = (self.limits.request_bytes - guaranteed).saturating_sub(self.requests.used());
+        let available = (self.limits.request_bytes - guaranteed).saturating_sub(self.request_budget.used());
         available.max(guaranteed / self.lane_count.load(Ordering::Relaxed))
     }
 
@@ -130,8 +130,8 @@ impl Transport {
 
     /// Wakes all connections that wait for budget; called periodically because wakeups are batched.
     pub(super) fn wake_waiters(&self) {
-        self.partial.wake_waiters();
-        self.outbound.wake_waiters();
+        self.partial_frame_budget.wake_waiters();
+        self.outbound_budget.wake_waiters();
     }
 }
 

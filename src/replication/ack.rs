@@ -47,13 +47,13 @@ pub fn needed(
     }
     let configured_replicas = options.in_sync as usize;
     let Some(group) = group else { return Ok(configured_replicas.saturating_sub(1)) };
-    let live = group.alive.min(group.in_sync + 1);
+    let available_replicas = group.alive.min(group.in_sync + 1);
     let needed = match options.auto_in_sync {
-        true => configured_replicas.min(live).max(options.min_in_sync as usize),
+        true => configured_replicas.min(available_replicas).max(options.min_in_sync as usize),
         false => configured_replicas,
     };
-    if needed > live {
-        return Err(NotEnoughReplicas { in_sync: live, needed });
+    if needed > available_replicas {
+        return Err(NotEnoughReplicas { in_sync: available_replicas, needed });
     }
     Ok(needed.saturating_sub(1))
 }

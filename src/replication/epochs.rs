@@ -31,7 +31,7 @@ const RANDOM_STEP_RANGE: u64 = 1_000;
 /// The start time and random value from which one incarnation (run) of a broker derives its epoch numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EpochSeed {
-    second: i32,
+    seconds_since_base: i32,
     random: u64,
 }
 
@@ -40,11 +40,11 @@ impl EpochSeed {
     #[must_use]
     pub fn new(now: Millis, random: u64) -> EpochSeed {
         let second = i32::try_from(now.0 / 1_000 - BASE_UNIX_SECOND).unwrap_or(0).max(0);
-        EpochSeed { second, random }
+        EpochSeed { seconds_since_base: second, random }
     }
 
     /// Returns the seed's random number in `1..=range`.
-    fn draw(self, range: u64) -> i32 {
+    fn random_up_to(self, range: u64) -> i32 {
         i32::try_from(self.random % range).unwrap_or(0) + 1
     }
 }
@@ -105,7 +105,7 @@ impl Epochs {
 
     /// Returns the end of the epoch that contains `position`, or `None` if no later epoch exists.
     #[must_use]
-    pub fn end_after(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
+    pub fn epoch_end_at(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let after = self.list.partition_point(|epoch| epoch.start <= position);
         self.list.get(after).map(|epoch| epoch.start)
     }
@@ -114,9 +114,9 @@ impl Epochs {
     #[must_use]
     pub fn next_number(&self, seed: EpochSeed) -> i32 {
         match self.newest() {
-            None => seed.draw(FIRST_EPOCH_RANGE),
-            Some(Epoch { number, .. }) if seed.second > number => seed.second,
-            Some(Epoch { number, .. }) => number.saturating_add(seed.draw(RANDOM_STEP_RANGE)),
+            None => seed.random_up_to(FIRST_EPOCH_RANGE),
+            Some(Epoch { number, .. }) if seed.seconds_since_base > number => seed.seconds_since_base,
+            Some(Epoch { number, .. }) => number.saturating_add(seed.random_up_to(RANDOM_STEP_RANGE)),
         }
     }
 
@@ -191,7 +191,7 @@ impl Epochs {
         leader: &Epochs,
         leader_end: PhysicalOffset,
     ) -> Option<PhysicalOffset> {
-        let end_of = |epochs: &Epochs, start, end| epochs.end_after(start).unwrap_or(end);
+        let end_of = |epochs: &Epochs, start, end| epochs.epoch_end_at(start).unwrap_or(end);
         let epoch = self.list.iter().rev().find(|epoch| leader.list.contains(epoch))?;
         Some(end_of(self, epoch.start, end).min(end_of(leader, epoch.start, leader_end)))
     }
@@ -217,7 +217,7 @@ impl Epochs {
         let mut lines = text.lines();
         let count: usize = lines.next().and_then(|line| line.parse().ok()).ok_or(error(1, "not a number of epochs"))?;
         let stored_crc: u32 = lines.next().and_then(|line| line.parse().ok()).ok_or(error(2, "not a CRC"))?;
-        let (mut list, mut covered) = (Vec::new(), String::new());
+        let (mut list, mut crc_input) = (Vec::new(), String::new());
         for (index, line) in lines.enumerate() {
             let epoch = line.split_once('-').and_then(|(number, start)| {
                 Some(Epoch { number: number.parse().ok()?, start: PhysicalOffset(start.parse().ok()?) })
@@ -227,13 +227,13 @@ impl Epochs {
                 return Err(error(index + 3, "not greater than the previous line"));
             }
             list.push(epoch);
-            covered.push_str(line);
-            covered.push('\n');
+            crc_input.push_str(line);
+            crc_input.push('\n');
         }
         if list.len() != count {
             return Err(error(1, "the count does not match the number of epochs"));
         }
-        if stored_crc != 0 && stored_crc != crc(&covered) {
+        if stored_crc != 0 && stored_crc != crc(&crc_input) {
             return Err(error(2, "the CRC does not match"));
         }
         Ok(Epochs { list })
@@ -327,7 +327,7 @@ mod tests {
         list.begin(Epoch { number: 4, start: PhysicalOffset(500) });
         assert_eq!((list.number_at(PhysicalOffset(299)), list.number_at(PhysicalOffset(300))), (Some(1), Some(3)));
         assert_eq!(
-            (list.end_after(PhysicalOffset(300)), list.end_after(PhysicalOffset(500))),
+            (list.epoch_end_at(PhysicalOffset(300)), list.epoch_end_at(PhysicalOffset(500))),
             (Some(PhysicalOffset(500)), None)
         );
         list.truncate(PhysicalOffset(500));

@@ -66,14 +66,14 @@ enum State {
 #[derive(Clone, Debug)]
 pub struct Follower {
     options: LinkOptions,
-    broker: BrokerId,
+    broker_id: BrokerId,
     /// The term of the link; `None` with a static master and slave.
     term: Option<Term>,
     state: State,
     /// Number of consecutive links that were lost without receiving a frame.
-    failures: u32,
+    consecutive_failures: u32,
     /// Offset at which the next frame must start. `None` accepts a first frame at any offset.
-    next: Option<PhysicalOffset>,
+    next_frame_offset: Option<PhysicalOffset>,
     /// End of the local log, kept until the first frame of a Java leader arrives. That frame must repeat bytes before
     /// this offset (see `COMPARED_BYTES`).
     overlap_end: Option<PhysicalOffset>,
@@ -81,7 +81,7 @@ pub struct Follower {
     has_received_frame: bool,
     /// The epoch of the newest frame.
     epoch: i32,
-    reported: Option<PhysicalOffset>,
+    reported_offset: Option<PhysicalOffset>,
     /// The log's count of rejected frames when the link was opened.
     rejected_frames: u64,
     last_sent: Moment,
@@ -94,15 +94,15 @@ impl Follower {
     pub fn new(options: LinkOptions, broker: BrokerId, now: Moment) -> Follower {
         Follower {
             options,
-            broker,
+            broker_id: broker,
             term: None,
             state: State::Disconnected { retry_at: now },
-            failures: 0,
-            next: None,
+            consecutive_failures: 0,
+            next_frame_offset: None,
             overlap_end: None,
             has_received_frame: false,
             epoch: 0,
-            reported: None,
+            reported_offset: None,
             rejected_frames: 0,
             last_sent: now,
             last_received: now,
@@ -117,7 +117,7 @@ impl Follower {
 
     /// Makes the next connection attempt due now, because the leader's address has changed.
     pub fn on_leader_changed(&mut self, now: Moment) {
-        self.failures = 0;
+        self.consecutive_failures = 0;
         if let State::Disconnected { retry_at } = &mut self.state {
             *retry_at = now;
         }
@@ -132,13 +132,13 @@ impl Follower {
     pub fn on_connected(&mut self, now: Moment, log: &LogState) -> Hello {
         self.state = State::Handshaking;
         (self.last_sent, self.last_received) = (now, now);
-        (self.reported, self.has_received_frame) = (None, false);
+        (self.reported_offset, self.has_received_frame) = (None, false);
         self.overlap_end = None;
         self.rejected_frames = log.rejected_frames;
-        self.next = (log.end.0 > 0).then_some(log.end);
+        self.next_frame_offset = (log.end.0 > 0).then_some(log.end);
         self.epoch = log.epochs.newest().map_or(0, |epoch| epoch.number);
-        let broker = log.controller_mode.map_or(self.broker, |controlled| controlled.id);
-        Hello { broker, end: self.start_offset(log), port: self.options.port, term: self.term }
+        let broker = log.controller_mode.map_or(self.broker_id, |controlled| controlled.id);
+        Hello { broker, end: self.start_offset(log), port: self.options.request_port, term: self.term }
     }
 
     /// Returns the offset from which a Java leader should send. It is never before the newest file, because the leader
@@ -150,7 +150,7 @@ impl Follower {
         let file_start = PhysicalOffset(log.end.0 - log.end.0.rem_euclid(log.segment_bytes));
         // Avoid offset 0, which lets a Java leader choose where to start.
         let from = PhysicalOffset((log.end.0 - COMPARED_BYTES).max(1));
-        from.max(file_start).max(log.first).min(log.end)
+        from.max(file_start).max(log.min_offset).min(log.end)
     }
 
     /// Handles the welcome of a leader that sends its epochs, and works out where the logs diverge.
@@ -183,9 +183,9 @@ impl Follower {
             None if log.epochs.list().is_empty() && log.end <= welcome.end => log.end,
             None if self.term.is_some() => return Err(no_epoch_in_common(log, &leader)),
             // The logs have nothing in common. The broker decides whether the local log is discarded.
-            None => log.first,
+            None => log.min_offset,
         };
-        self.next = Some(consistent_point);
+        self.next_frame_offset = Some(consistent_point);
         Ok(HandshakeResult { truncate_to: (consistent_point < log.end).then_some(consistent_point) })
     }
 
@@ -194,8 +194,8 @@ impl Follower {
         self.last_received = now;
         self.state = State::Following { dialect: Dialect::Java };
         let from = self.start_offset(log);
-        self.next = self.next.map(|_| from);
-        self.reported = Some(from);
+        self.next_frame_offset = self.next_frame_offset.map(|_| from);
+        self.reported_offset = Some(from);
         self.overlap_end = Some(log.end);
     }
 
@@ -209,7 +209,7 @@ impl Follower {
         if header.confirms().is_some() {
             return Ok(());
         }
-        if let Some(expected) = self.next
+        if let Some(expected) = self.next_frame_offset
             && header.at != expected
         {
             if self.term.is_some() && !self.has_received_frame && header.at > expected {
@@ -220,12 +220,15 @@ impl Follower {
         if self.overlap_end.take().is_some_and(|end| header.length == 0 && header.at < end) {
             return Err(LinkCloseReason::LeaderLogShorter { at: header.at });
         }
-        (self.failures, self.has_received_frame) = (0, true);
+        (self.consecutive_failures, self.has_received_frame) = (0, true);
         if header.length > 0 {
-            if self.next.is_none() && header.at.0 > 0 && self.state == (State::Following { dialect: Dialect::Java }) {
+            if self.next_frame_offset.is_none()
+                && header.at.0 > 0
+                && self.state == (State::Following { dialect: Dialect::Java })
+            {
                 tracing::warn!(from = %header.at, "a Java master sends a new slave only its newest file: this slave lacks older messages and timers");
             }
-            self.next = Some(header.at + i64::try_from(header.length).unwrap_or(0));
+            self.next_frame_offset = Some(header.at + i64::try_from(header.length).unwrap_or(0));
             self.epoch = header.epoch;
         }
         Ok(())
@@ -255,7 +258,7 @@ impl Follower {
         }
         if log.rejected_frames != self.rejected_frames {
             // The log rejected a frame. Delay the reconnect, because a new link would fail just as quickly.
-            self.failures = self.failures.max(1);
+            self.consecutive_failures = self.consecutive_failures.max(1);
             return Err(LinkCloseReason::AppendRejected);
         }
         let idle_millis = now.since(self.last_received);
@@ -268,10 +271,10 @@ impl Follower {
         }
         let heartbeat = self.last_sent.plus(self.options.heartbeat_millis);
         // Report neither bytes that were truncated nor bytes that are not appended yet.
-        let end = self.next.map_or(log.durable, |next| log.durable.min(next));
-        if self.reported.is_none_or(|reported| reported < end) || now >= heartbeat || now < self.last_sent {
-            let end = self.reported.map_or(end, |reported| reported.max(end));
-            (self.reported, self.last_sent) = (Some(end), now);
+        let end = self.next_frame_offset.map_or(log.durable, |next| log.durable.min(next));
+        if self.reported_offset.is_none_or(|reported| reported < end) || now >= heartbeat || now < self.last_sent {
+            let end = self.reported_offset.map_or(end, |reported| reported.max(end));
+            (self.reported_offset, self.last_sent) = (Some(end), now);
             return Ok(Step::Report(Report { epoch: self.epoch, end }));
         }
         Ok(Step::Wait { until: heartbeat.min(deadline) })
@@ -283,13 +286,13 @@ impl Follower {
 
     /// Schedules a reconnect after the link was lost or could not be opened.
     pub fn on_disconnected(&mut self, now: Moment) {
-        let delay = match self.failures {
+        let delay = match self.consecutive_failures {
             0 => 0,
             failures => {
                 RECONNECT_DELAY_MILLIS.0.saturating_mul(1 << (failures - 1).min(16)).min(self.reconnect_delay_max())
             }
         };
-        self.failures += 1;
+        self.consecutive_failures += 1;
         self.state = State::Disconnected { retry_at: now.plus(delay) };
     }
 }
@@ -316,8 +319,8 @@ mod tests {
         heartbeat_millis: 5_000,
         idle_timeout_millis: 20_000,
         batch_bytes: 100,
-        flow_limit: None,
-        port: 10_921,
+        bytes_per_second_max: None,
+        request_port: 10_921,
     };
 
     fn epochs(list: &[(i32, i64)]) -> Vec<Epoch> {
@@ -326,7 +329,7 @@ mod tests {
 
     fn log(end: i64, durable: i64, list: &[(i32, i64)]) -> LogState {
         LogState {
-            first: PhysicalOffset(0),
+            min_offset: PhysicalOffset(0),
             end: PhysicalOffset(end),
             durable: PhysicalOffset(durable),
             segment_bytes: 1_000,
@@ -343,7 +346,7 @@ mod tests {
     fn follower(log: &LogState) -> Follower {
         let mut follower = Follower::new(OPTIONS, BrokerId(1), Moment(0));
         assert_eq!(follower.step(Moment(0), log), Ok(Step::Connect));
-        let hello = Hello { broker: BrokerId(1), end: log.end, port: OPTIONS.port, term: log.term };
+        let hello = Hello { broker: BrokerId(1), end: log.end, port: OPTIONS.request_port, term: log.term };
         follower.set_term(log.term);
         let hello = if log.term.is_some() { hello } else { Hello { end: PhysicalOffset(log.end.0.min(1)), ..hello } };
         assert_eq!(follower.on_connected(Moment(0), log), hello);

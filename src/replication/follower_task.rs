@@ -141,7 +141,7 @@ impl<T> FollowerTask<T> {
             match &reason {
                 // The point of divergence is unknown. The broker decides whether the local log is discarded.
                 DisconnectReason::Closed(LinkCloseReason::LeaderLogShorter { .. }) => {
-                    self.notify_broker(LinkEvent::Truncate { to: state.first, term: None }).await?;
+                    self.notify_broker(LinkEvent::Truncate { to: state.min_offset, term: None }).await?;
                 }
                 DisconnectReason::Closed(LinkCloseReason::LogGap { first, .. }) => {
                     if let Some(term) = leader.term {
@@ -325,8 +325,8 @@ impl<T> FollowerTask<T> {
         }
     }
 
-    async fn notify_broker(&self, incoming: LinkEvent) -> Result<(), DisconnectReason> {
-        self.broker.send(incoming).await.map_err(|_| DisconnectReason::BrokerStopped)
+    async fn notify_broker(&self, event: LinkEvent) -> Result<(), DisconnectReason> {
+        self.broker.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
     }
 
     fn now(&self) -> Moment {

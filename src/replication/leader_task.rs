@@ -121,7 +121,7 @@ impl LeaderTask {
     /// Serves followers until the tasks are cancelled, both those that connect to the HA port and those in this
     /// process.
     pub async fn run(self: Arc<Self>, listener: Listener, mut calls: Receiver<local::ConnectRequest>) {
-        let mut acceptor = listener.accept(&self.owner, &self.connection_limit);
+        let mut acceptor = listener.into_acceptor(&self.owner, &self.connection_limit);
         let cancelled = self.env.tasks.cancelled();
         tokio::pin!(cancelled);
         loop {
@@ -171,8 +171,8 @@ impl LeaderTask {
     async fn serve_tcp(self: Arc<Self>, stream: Stream) {
         let remote = stream.remote();
         let idle_timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
-        let is_controlled = self.log.borrow().controller_mode.is_some();
-        if is_controlled
+        let is_controller_mode = self.log.borrow().controller_mode.is_some();
+        if is_controller_mode
             && tokio::time::timeout(idle_timeout, auto_switch::is_auto_switch_peer(&stream)).await == Ok(true)
         {
             return self.serve_auto_switch(stream, idle_timeout).await;
@@ -192,7 +192,7 @@ impl LeaderTask {
             FollowerHello::Java(report) => (Dialect::Java, Replica::Host(remote.ip()), None, Some(report)),
             FollowerHello::Native(hello) | FollowerHello::Learner(hello) => {
                 self.report_hello(hello, remote.ip()).await;
-                let welcome = match self.welcome(hello) {
+                let welcome = match self.build_welcome(hello) {
                     Ok(welcome) => welcome.encode(),
                     Err(closed) => return self.reject(remote, &closed),
                 };
@@ -231,7 +231,7 @@ impl LeaderTask {
     async fn serve_local(self: Arc<Self>, call: local::ConnectRequest) {
         let term = call.hello.term;
         self.report_hello(call.hello, self.request_address.ip()).await;
-        let welcome = match self.welcome(call.hello) {
+        let welcome = match self.build_welcome(call.hello) {
             Ok(welcome) => welcome,
             Err(reason) => {
                 tracing::debug!(broker = %self.owner, replica = %call.hello.broker, %reason, "follower rejected");
@@ -277,7 +277,7 @@ impl LeaderTask {
 
     /// Builds the response to a follower's hello. The follower's term must equal this leader's, because the log state
     /// in the response is valid only for that term.
-    fn welcome(&self, hello: Hello) -> Result<Welcome, LinkCloseReason> {
+    fn build_welcome(&self, hello: Hello) -> Result<Welcome, LinkCloseReason> {
         tracing::debug!(broker = %self.owner, replica = %hello.broker, end = %hello.end, "received a slave's hello");
         let log = self.log.borrow();
         if hello.term != log.term || !log.accepts_followers {
@@ -306,13 +306,13 @@ impl LeaderTask {
             peer: (replica, remote, term),
             sender: Sender::new(options, dialect, term, self.now()),
             traffic: Arc::default(),
-            opened: false,
+            is_announced_to_broker: false,
         };
         let reason = match session.run(first_report, &mut reports, &mut frames).await {
             Ok(never) => match never {},
             Err(reason) => reason,
         };
-        let opened = session.opened;
+        let opened = session.is_announced_to_broker;
         let is_unexpected = match &reason {
             // A change of leader is normal.
             DisconnectReason::Closed(closed) => !matches!(closed, LinkCloseReason::TermMismatch { .. }),
@@ -356,7 +356,7 @@ struct ActiveSession<'a> {
     peer: (Replica, Option<SocketAddr>, Option<Term>),
     sender: Sender,
     traffic: Arc<Traffic>,
-    opened: bool,
+    is_announced_to_broker: bool,
 }
 
 impl ActiveSession<'_> {
@@ -375,7 +375,7 @@ impl ActiveSession<'_> {
             let now = self.leader.now();
             let state = log.borrow_and_update().clone();
             if frames.is_idle()
-                && let Some(header) = self.sender.confirmation(now, &state)
+                && let Some(header) = self.sender.take_confirm_offset_update(now, &state)
             {
                 frames.put(Frame { header, body: Bytes::new() });
             }
@@ -386,7 +386,7 @@ impl ActiveSession<'_> {
                     now
                 }
                 // The previous frame is still being sent. If it never completes, the idle timeout closes the link.
-                _ => self.sender.deadline(),
+                _ => self.sender.idle_deadline(),
             };
             let delay = Duration::from_millis(until.since(now).max(1).unsigned_abs());
             tokio::select! {
@@ -421,10 +421,10 @@ impl ActiveSession<'_> {
         let now = self.leader.now();
         let end = self.sender.on_report(now, report, log)?;
         self.publish_next_offset();
-        let event = if self.opened {
+        let event = if self.is_announced_to_broker {
             LinkEvent::Reported { session: self.id, end }
         } else {
-            self.opened = true;
+            self.is_announced_to_broker = true;
             let (replica, remote, term) = self.peer;
             tracing::info!(broker = %self.leader.owner, ?replica, ?remote, from = %self.traffic.next_offset(), "slave started replicating");
             let session = Session { replica, remote, since: now, start_offset: end, acknowledged: end, term };

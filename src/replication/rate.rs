@@ -7,7 +7,7 @@ use crate::protocol::ids::Moment;
 pub struct Rate {
     window_start: Moment,
     current: u64,
-    previous: u64,
+    previous_second_bytes: u64,
 }
 
 impl Rate {
@@ -26,20 +26,22 @@ impl Rate {
     /// Returns the bytes transferred in the last complete second.
     pub fn per_second(&mut self, now: Moment) -> u64 {
         self.roll_window(now);
-        self.previous
+        self.previous_second_bytes
     }
 
     /// Returns the time at which the current second ends.
     #[must_use]
-    pub fn next_second(&self) -> Moment {
+    pub fn window_end(&self) -> Moment {
         self.window_start.plus(1_000)
     }
 
     fn roll_window(&mut self, now: Moment) {
         match now.since(self.window_start) {
             0..1_000 => {}
-            1_000..2_000 => *self = Rate { window_start: self.next_second(), current: 0, previous: self.current },
-            _ => *self = Rate { window_start: now, current: 0, previous: 0 },
+            1_000..2_000 => {
+                *self = Rate { window_start: self.window_end(), current: 0, previous_second_bytes: self.current }
+            }
+            _ => *self = Rate { window_start: now, current: 0, previous_second_bytes: 0 },
         }
     }
 }

@@ -33,16 +33,16 @@ pub struct LinkOptions {
     /// Maximum bytes per frame.
     pub batch_bytes: usize,
     /// Maximum bytes per second, if limited.
-    pub flow_limit: Option<u64>,
+    pub bytes_per_second_max: Option<u64>,
     /// The port on which the broker serves requests.
-    pub port: u16,
+    pub request_port: u16,
 }
 
 /// The state of a log that the broker publishes to its links.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogState {
     /// Offset of the oldest retained byte.
-    pub first: PhysicalOffset,
+    pub min_offset: PhysicalOffset,
     /// End offset of the written bytes.
     pub end: PhysicalOffset,
     /// Offset up to which a follower may acknowledge: the written end or, with SYNC_FLUSH, the flushed end.
@@ -213,7 +213,7 @@ pub struct Sender {
     last_received: Moment,
     rate: Rate,
     /// The confirm offset that was last sent to the follower, and the time of sending.
-    confirmed: (PhysicalOffset, Moment),
+    last_confirm_update: (PhysicalOffset, Moment),
 }
 
 impl Sender {
@@ -229,7 +229,7 @@ impl Sender {
             last_sent: now,
             last_received: now,
             rate: Rate::default(),
-            confirmed: (PhysicalOffset(0), now),
+            last_confirm_update: (PhysicalOffset(0), now),
         }
     }
 
@@ -241,7 +241,7 @@ impl Sender {
 
     /// Returns the time at which the link is closed if the follower sends nothing.
     #[must_use]
-    pub fn deadline(&self) -> Moment {
+    pub fn idle_deadline(&self) -> Moment {
         self.last_received.plus(self.options.idle_timeout_millis)
     }
 
@@ -284,8 +284,8 @@ impl Sender {
         if end.0 == 0 {
             // As in Java, an empty Java slave gets only the newest file. An empty mqcontainer slave gets the whole log.
             return Ok(match self.dialect {
-                Dialect::Java => PhysicalOffset(log.end.0 - log.end.0 % log.segment_bytes).max(log.first),
-                Dialect::Ours => log.first,
+                Dialect::Java => PhysicalOffset(log.end.0 - log.end.0 % log.segment_bytes).max(log.min_offset),
+                Dialect::Ours => log.min_offset,
             });
         }
         if end > log.end || end.0 < 0 {
@@ -293,11 +293,11 @@ impl Sender {
         }
         // A follower in a term is not rejected: the first frame's offset tells it where to resync from. A follower
         // running an older release closes the link instead.
-        if end < log.first && self.term.is_some() {
-            return Ok(log.first);
+        if end < log.min_offset && self.term.is_some() {
+            return Ok(log.min_offset);
         }
-        if end < log.first {
-            return Err(LinkCloseReason::FollowerTooFarBehind { follower: end, first: log.first });
+        if end < log.min_offset {
+            return Err(LinkCloseReason::FollowerTooFarBehind { follower: end, first: log.min_offset });
         }
         Ok(end)
     }
@@ -312,12 +312,12 @@ impl Sender {
         if idle_millis >= self.options.idle_timeout_millis {
             return Err(LinkCloseReason::IdleTimeout { millis: idle_millis });
         }
-        let deadline = self.deadline();
+        let deadline = self.idle_deadline();
         let Some(next) = self.next else { return Ok(Step::Wait { until: deadline }) };
-        if next < log.first {
+        if next < log.min_offset {
             return Err(match self.term {
-                Some(_) => LinkCloseReason::LogGap { end: next, first: log.first },
-                None => LinkCloseReason::FollowerTooFarBehind { follower: next, first: log.first },
+                Some(_) => LinkCloseReason::LogGap { end: next, first: log.min_offset },
+                None => LinkCloseReason::FollowerTooFarBehind { follower: next, first: log.min_offset },
             });
         }
         if next > log.end {
@@ -326,7 +326,7 @@ impl Sender {
         let epoch = log.epochs.number_at(next).unwrap_or(0);
         let allowed = self.flow_allowance(now);
         if next < log.end && allowed > 0 {
-            let epoch_end = log.epochs.end_after(next).unwrap_or(log.end).min(log.end);
+            let epoch_end = log.epochs.epoch_end_at(next).unwrap_or(log.end).min(log.end);
             let file_end = next.0 - next.0 % log.segment_bytes + log.segment_bytes;
             let available = usize::try_from(epoch_end.0.min(file_end) - next.0).unwrap_or(0);
             return Ok(Step::Send { epoch, at: next, max: available.min(allowed).min(self.options.batch_bytes) });
@@ -337,10 +337,10 @@ impl Sender {
         }
         let mut until = heartbeat.min(deadline);
         if self.pending_confirm_offset(log).is_some() {
-            until = until.min(self.confirmed.1.plus(CONFIRM_INTERVAL_MILLIS));
+            until = until.min(self.last_confirm_update.1.plus(CONFIRM_INTERVAL_MILLIS));
         }
         if next < log.end {
-            until = until.min(self.rate.next_second());
+            until = until.min(self.rate.window_end());
         }
         Ok(Step::Wait { until })
     }
@@ -348,21 +348,22 @@ impl Sender {
     /// Returns the confirm offset, limited to the bytes sent, if the follower has not been sent it yet.
     fn pending_confirm_offset(&self, log: &LogState) -> Option<PhysicalOffset> {
         let end = log.controller_mode?.confirmed.min(self.next?);
-        (log.term == self.term && end > self.confirmed.0).then_some(end)
+        (log.term == self.term && end > self.last_confirm_update.0).then_some(end)
     }
 
     /// Returns the header of a frame that updates the follower's confirm offset, if one is due now, and records the
     /// update as sent.
-    pub fn confirmation(&mut self, now: Moment, log: &LogState) -> Option<TransferHeader> {
-        let end =
-            self.pending_confirm_offset(log).filter(|_| now.since(self.confirmed.1) >= CONFIRM_INTERVAL_MILLIS)?;
-        self.confirmed = (end, now);
+    pub fn take_confirm_offset_update(&mut self, now: Moment, log: &LogState) -> Option<TransferHeader> {
+        let end = self
+            .pending_confirm_offset(log)
+            .filter(|_| now.since(self.last_confirm_update.1) >= CONFIRM_INTERVAL_MILLIS)?;
+        self.last_confirm_update = (end, now);
         Some(TransferHeader::confirming(end))
     }
 
     /// Returns the number of bytes that may still be sent in the current second.
     fn flow_allowance(&mut self, now: Moment) -> usize {
-        let Some(limit) = self.options.flow_limit else { return usize::MAX };
+        let Some(limit) = self.options.bytes_per_second_max else { return usize::MAX };
         usize::try_from(limit.saturating_sub(self.rate.current(now))).unwrap_or(usize::MAX)
     }
 
@@ -385,14 +386,14 @@ mod tests {
         heartbeat_millis: 5_000,
         idle_timeout_millis: 20_000,
         batch_bytes: 100,
-        flow_limit: None,
-        port: 10_921,
+        bytes_per_second_max: None,
+        request_port: 10_921,
     };
 
     fn log(first: i64, end: i64) -> LogState {
         let epoch = |number, start| Epoch { number, start: PhysicalOffset(start) };
         LogState {
-            first: PhysicalOffset(first),
+            min_offset: PhysicalOffset(first),
             end: PhysicalOffset(end),
             durable: PhysicalOffset(end),
             segment_bytes: 1_000,
@@ -499,7 +500,7 @@ mod tests {
 
     #[test]
     fn a_limited_link_waits_for_the_next_second() {
-        let options = LinkOptions { flow_limit: Some(150), ..OPTIONS };
+        let options = LinkOptions { bytes_per_second_max: Some(150), ..OPTIONS };
         let mut sender = Sender::new(options, Dialect::Ours, None, Moment(0));
         let log = log(0, 900);
         sender.on_report(Moment(0), report(100), &log).unwrap();

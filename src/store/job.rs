@@ -107,7 +107,7 @@ pub(super) struct CheckpointWork {
     pub(super) queue_files: Vec<QueueFile>,
     pub(super) index_files: Vec<u64>,
     /// Queues that were truncated or restarted, and whose files still hold dropped entries that must be erased.
-    pub(super) shortened: Vec<Arc<Queue>>,
+    pub(super) queues_to_trim: Vec<Arc<Queue>>,
     /// The checkpoint to save. The job fills in its `index_time` after it has fsynced the index.
     pub(super) checkpoint: Checkpoint,
 }
@@ -143,7 +143,7 @@ pub(super) enum WorkResult {
 /// The result of `WriteTails`. After a failure, the unwritten data stays in memory.
 pub(super) struct TailsWritten {
     /// Number of queue entries that have left memory.
-    pub(super) units: usize,
+    pub(super) unit_count: usize,
     /// Files that were written but not yet fsynced.
     pub(super) files: Vec<QueueFile>,
     pub(super) index: Option<index::IndexWriteResult>,
@@ -251,7 +251,7 @@ pub(super) fn sync_log(shared: &Shared, from: PhysicalOffset, to: PhysicalOffset
 impl WriteTails {
     pub(super) fn run(self, shared: &Shared, disk: &dyn Disk) -> TailsWritten {
         let mut written =
-            TailsWritten { units: 0, files: Vec::new(), index: None, saved_checkpoint: None, failure: None };
+            TailsWritten { unit_count: 0, files: Vec::new(), index: None, saved_checkpoint: None, failure: None };
         written.failure = self.try_run(shared, disk, &mut written).err();
         written
     }
@@ -291,7 +291,7 @@ fn write_queues(
         let Some(write) = queue.prepare_write(selection) else { continue };
         match shared.queues.write(disk, &write) {
             Ok(files) => {
-                written.units += queue.complete_write(&write, files.first().map_or(0, |file| file.first_unit));
+                written.unit_count += queue.complete_write(&write, files.first().map_or(0, |file| file.first_unit));
                 written.files.extend(files.into_iter().map(|file| QueueFile { queue: Arc::clone(queue), file }));
             }
             Err(error) => {
@@ -315,7 +315,7 @@ impl CheckpointWork {
     ) -> Result<Checkpoint, Error> {
         let id = |written: &QueueFile| (written.queue.serial, written.file.first_unit);
         shared.persist_deletions(disk)?;
-        for queue in &self.shortened {
+        for queue in &self.queues_to_trim {
             shared.queues.trim(disk, queue)?;
         }
         self.queue_files.retain(|written| written.queue.uses_file(written.file.first_unit));
@@ -332,7 +332,7 @@ impl CheckpointWork {
         } else {
             self.sync_files(shared, disk)?;
         }
-        let index_time = index.map_or_else(|| shared.index.written_time(), index::IndexWriteResult::newest_time);
+        let index_time = index.map_or_else(|| shared.index.newest_written_time(), index::IndexWriteResult::newest_time);
         self.checkpoint.index_time = Millis(index_time);
         self.checkpoint.save(disk, &shared.options.store.checkpoint())?;
         Ok(self.checkpoint)
@@ -383,7 +383,7 @@ fn delete_segments(
     let affected: Vec<_> = all.iter().filter(|queue| queue.needs_new_min(log_start)).collect();
     // Report this error only after the deletion: an unreadable queue must not keep the disk full.
     let advanced = affected.iter().map(|queue| shared.queues.advance_min(queue, log_start)).fold(Ok(()), Result::and);
-    shared.queues.ends_file.check_expired(&all);
+    shared.queues.ends_file.mark_expired_for_save(&all);
     let (store, dir) = (&shared.options.store, &shared.options.store.commit_log);
     // The reserve file holds back disk space for emergencies. Use it only if these log files are on its disk, so that
     // deleting them frees the space to recreate it.
@@ -423,7 +423,7 @@ pub(super) fn delete_topics(
 ) -> Result<(), Error> {
     let (store, dir) = (&shared.options.store, &shared.options.store.consume_queue());
     let saved = shared.persist_deletions(disk);
-    let saved = saved.and_then(|()| checkpoint.clear_message_count(disk, &store.checkpoint()));
+    let saved = saved.and_then(|()| checkpoint.clear_max_offset_sum(disk, &store.checkpoint()));
     // Process every topic even after a failure, or its queues would be excluded from checkpoints forever.
     let deleted = topics.iter().map(|topic| shared.queues.delete_files(disk, topic)).fold(Ok(()), Result::and);
     saved.and(deleted)?;

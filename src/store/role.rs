@@ -95,7 +95,7 @@ impl Store {
 
     /// Starts the scan of the undispatched records if a promotion is waiting for it, and returns the work for its job.
     /// A record is undispatched until it has been added to its consume queue.
-    pub(super) fn offset_scan_work(&mut self) -> Option<Work> {
+    pub(super) fn start_offset_scan(&mut self) -> Option<Work> {
         if self.is_truncating() || self.maintenance.is_scanning_offsets {
             return None;
         }

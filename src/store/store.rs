@@ -115,7 +115,7 @@ impl Store {
         shared.tombstones.set_inherited_end(end);
         // `queueEnds` may lack expired queues: Java does not write the file, and an earlier save may have hit a full
         // disk.
-        shared.queues.ends_file.check_expired(&shared.queues.all());
+        shared.queues.ends_file.mark_expired_for_save(&shared.queues.all());
         shared.queues.adopt_reported_ends(true);
         let mut flush = FlushState::new(shared.options.store.flush.clone(), end, now);
         if let Some(committed) = committed {
@@ -181,7 +181,7 @@ impl Store {
     }
 
     /// Accepts appends again, now that the owner has saved its epoch.
-    pub fn epoch_saved(&mut self) {
+    pub fn on_epoch_saved(&mut self) {
         self.awaits_epoch = false;
     }
 
@@ -295,7 +295,7 @@ impl Store {
         };
         let result = self.reput.advance(&self.shared, confirmed, records_max, origin, &mut output);
         self.maintenance.tail_units = self.maintenance.tail_units.saturating_add_signed(output.tail_growth);
-        self.maintenance.shortened.append(&mut output.restarted);
+        self.maintenance.queues_to_trim.append(&mut output.restarted);
         if !output.deleted_topics.is_empty() {
             self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
             self.maintenance.topics_to_delete.append(&mut output.deleted_topics);
@@ -341,25 +341,25 @@ impl Store {
             return jobs;
         }
         if self.is_truncating() {
-            jobs.extend(self.truncation_work().map(|work| self.job(work)));
+            jobs.extend(self.start_truncation_work().map(|work| self.job(work)));
             return jobs;
         }
-        jobs.extend(self.offset_scan_work().map(|work| self.job(work)));
+        jobs.extend(self.start_offset_scan().map(|work| self.job(work)));
         self.plan_checkpoint(steady);
-        if let Some((from, to)) = self.flush.due(steady) {
+        if let Some((from, to)) = self.flush.due_range(steady) {
             let saves_durable = self.flush.on_sync_started(to, steady);
             jobs.push(self.job(Work::SyncLog { from, to, saves_durable }));
         }
         if self.maintenance.creating_segment.is_none()
             && !self.stopping
             && let Some(base) = self.file_to_preallocate()
-            && self.maintenance.segment_failed != Some(base)
+            && self.maintenance.attempted_segment != Some(base)
         {
             self.maintenance.creating_segment = Some(base);
-            self.maintenance.segment_failed = Some(base);
+            self.maintenance.attempted_segment = Some(base);
             jobs.push(self.job(Work::CreateSegment { base }));
         }
-        jobs.extend(self.prefault_work(steady).map(|work| self.job(work)));
+        jobs.extend(self.start_prefault(steady).map(|work| self.job(work)));
         if let Some((from, len)) = self.reput.start_read_back() {
             let to = self.flush.confirmed();
             jobs.push(self.job(Work::ReadBack { from, to, len }));
@@ -369,12 +369,12 @@ impl Store {
             jobs.push(self.job(Work::CheckDisk(start)));
         }
         if !self.stopping
-            && let Some(step) = self.wheel_work(now)
+            && let Some(step) = self.start_wheel_step_if_due(now)
         {
             jobs.push(self.job(Work::TimerStep(step)));
         }
-        if let Some(work) = self.maintenance_work(now) {
-            self.maintenance.running = true;
+        if let Some(work) = self.take_maintenance_work(now) {
+            self.maintenance.is_job_running = true;
             jobs.push(self.job(work));
         }
         jobs
@@ -387,9 +387,9 @@ impl Store {
         if is_empty_follower { None } else { self.writer.file_to_preallocate() }
     }
 
-    fn prefault_work(&mut self, now: Moment) -> Option<Work> {
+    fn start_prefault(&mut self, now: Moment) -> Option<Work> {
         let (end, (base, file)) = (self.written(), self.writer.file().filter(|_| !self.stopping)?);
-        let range = self.prefault.next_range(now, end, PhysicalOffset(base + self.shared.log.segment_bytes()))?;
+        let range = self.prefault.start_next_range(now, end, PhysicalOffset(base + self.shared.log.segment_bytes()))?;
         let file_offset = |position: PhysicalOffset| (position.0 - base).unsigned_abs();
         Some(Work::Prefault { file: Arc::clone(file), range: file_offset(range.start)..file_offset(range.end) })
     }
@@ -452,7 +452,7 @@ impl Store {
                 }
             }
             WorkResult::DeleteSegments { deleted, result } => {
-                (self.maintenance.running, self.maintenance.is_deleting) = (false, false);
+                (self.maintenance.is_job_running, self.maintenance.is_deleting) = (false, false);
                 self.forget_deleted_files();
                 events.push(Event::SegmentsDeleted { segments: deleted, log_start: self.shared.log.start() });
                 if let Err(error) = result {
@@ -461,7 +461,7 @@ impl Store {
             }
             WorkResult::Prefault => self.prefault.finish(),
             WorkResult::CleanQueues(result) => {
-                self.maintenance.running = false;
+                self.maintenance.is_job_running = false;
                 self.forget_deleted_files();
                 if let Err(error) = result {
                     tracing::warn!(%error, "cannot delete the files of expired queues");
@@ -554,11 +554,11 @@ impl Store {
 
     /// Returns whether no job is running, not counting a truncation.
     pub(super) fn is_idle(&self) -> bool {
-        let maintenance = self.maintenance.running
+        let maintenance = self.maintenance.is_job_running
             || self.maintenance.is_checking_disk
             || self.maintenance.creating_segment.is_some();
-        !self.flush.is_running()
-            && !self.reput.is_reading()
+        !self.flush.is_sync_running()
+            && !self.reput.is_reading_back()
             && !self.maintenance.is_scanning_offsets
             && !maintenance
             && !self.timers.is_running
@@ -584,7 +584,7 @@ impl Store {
             WriteTails { queues: None, index_name: None, checkpoint_work: None }
         };
         let sync_range = if healthy { (self.flush.flushed(), self.flush.written()) } else { Default::default() };
-        let wheel = self.wheel_step(now, None).filter(|_| healthy);
+        let wheel = self.take_wheel_step(now, None).filter(|_| healthy);
         let stop = Stop { sync_range, tails, wheel, is_clean: clean, lock: self.lock.take() };
         self.job(Work::Stop(stop))
     }

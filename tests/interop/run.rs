@@ -128,7 +128,7 @@ impl ClientProgram {
         self.await_output(&line, servers, |output| output.lines().any(|printed| printed == line));
     }
 
-    /// Waits until the program's output satisfies `is_complete`, and returns the output.
+    /// Waits until the program's output satisfies `is_table_complete`, and returns the output.
     pub fn await_output(
         &mut self,
         description: &str,

@@ -31,7 +31,7 @@ fn body(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)]) -> String {
     body
 }
 
-fn topic_with<'a>(topic: &'a str, changes: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+fn topic_fields_with<'a>(topic: &'a str, changes: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
     let mut fields = topic_fields(topic);
     fields.retain(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
     fields.extend(changes);
@@ -42,7 +42,7 @@ fn topic_with<'a>(topic: &'a str, changes: &[(&'a str, &'a str)]) -> Vec<(&'a st
 fn topics_are_validated_as_in_java() {
     let mut broker = TestBroker::new();
     let mut check = |topic: &str, changes: &[(&str, &str)], code: i32, remark: &str| {
-        check(&mut broker, UPDATE_AND_CREATE_TOPIC, &topic_with(topic, changes), (code, remark));
+        check(&mut broker, UPDATE_AND_CREATE_TOPIC, &topic_fields_with(topic, changes), (code, remark));
     };
     check("t", &[], 0, "");
     check("t", &[("attributes", "+message.type=FIFO")], 0, "");

@@ -22,7 +22,7 @@ pub struct LockVotes<K> {
 #[derive(Debug)]
 struct LockVote {
     request: LockRequest,
-    granted: BTreeMap<LockedQueue, usize>,
+    votes_by_queue: BTreeMap<LockedQueue, usize>,
     responses_pending: usize,
     quorum: usize,
 }
@@ -56,7 +56,7 @@ impl<K: Ord + Copy> LockVotes<K> {
         quorum: usize,
     ) -> Option<VoteOutcome> {
         let granted = local_grants.into_iter().map(|queue| (queue, 1)).collect();
-        let vote = LockVote { request, granted, responses_pending: others, quorum };
+        let vote = LockVote { request, votes_by_queue: granted, responses_pending: others, quorum };
         if others == 0 {
             return Some(vote.into_outcome());
         }
@@ -69,7 +69,7 @@ impl<K: Ord + Copy> LockVotes<K> {
     pub fn record_response(&mut self, key: K, granted: BTreeSet<LockedQueue>) -> Option<VoteOutcome> {
         let vote = self.pending.get_mut(&key)?;
         for queue in granted.into_iter().filter(|queue| vote.request.mq_set.contains(queue)) {
-            *vote.granted.entry(queue).or_default() += 1;
+            *vote.votes_by_queue.entry(queue).or_default() += 1;
         }
         vote.responses_pending -= 1;
         if vote.responses_pending > 0 {
@@ -81,7 +81,8 @@ impl<K: Ord + Copy> LockVotes<K> {
 
 impl LockVote {
     fn into_outcome(self) -> VoteOutcome {
-        let has_quorum = |queue: &LockedQueue| self.granted.get(queue).is_some_and(|votes| *votes >= self.quorum);
+        let has_quorum =
+            |queue: &LockedQueue| self.votes_by_queue.get(queue).is_some_and(|votes| *votes >= self.quorum);
         let (locked, refused) = self.request.mq_set.iter().cloned().partition(has_quorum);
         VoteOutcome { request: self.request, locked, refused }
     }

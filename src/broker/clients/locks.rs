@@ -15,7 +15,7 @@ pub type LockedQueue = crate::protocol::body::MessageQueue;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Lock {
-    client: String,
+    client_id: String,
     renewed_at: Moment,
 }
 
@@ -44,9 +44,9 @@ impl Locks {
         let held = self.groups.entry(group.to_owned()).or_default();
         let mut granted = BTreeSet::new();
         for queue in queues {
-            let free = held.get(queue).is_none_or(|lock| lock.client == client || lock.is_expired(now));
-            if free {
-                held.insert(queue.clone(), Lock { client: client.to_owned(), renewed_at: now });
+            let is_available = held.get(queue).is_none_or(|lock| lock.client_id == client || lock.is_expired(now));
+            if is_available {
+                held.insert(queue.clone(), Lock { client_id: client.to_owned(), renewed_at: now });
                 granted.insert(queue.clone());
             }
         }
@@ -57,7 +57,7 @@ impl Locks {
     pub fn unlock(&mut self, group: &str, client: &str, queues: &BTreeSet<LockedQueue>) {
         let Some(held) = self.groups.get_mut(group) else { return };
         for queue in queues {
-            if held.get(queue).is_some_and(|lock| lock.client == client) {
+            if held.get(queue).is_some_and(|lock| lock.client_id == client) {
                 held.remove(queue);
             }
         }

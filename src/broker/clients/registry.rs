@@ -14,7 +14,7 @@ use crate::protocol::ids::{Moment, Now};
 use crate::remoting::ConnectionId;
 
 /// A member is removed after this long without a heartbeat (Java: `CHANNEL_EXPIRED_TIMEOUT`).
-pub const EXPIRY_MILLIS: i64 = 120_000;
+pub const HEARTBEAT_TIMEOUT_MILLIS: i64 = 120_000;
 
 /// Maximum number of registered groups. The limit applies separately to producer groups and consumer groups.
 pub const GROUPS_MAX: usize = 100_000;
@@ -88,7 +88,7 @@ impl Producers {
     pub fn expire(&mut self, now: Moment) -> Vec<ConnectionId> {
         let mut expired = Vec::new();
         self.retain(|_, id, member| {
-            let live = now.since(member.last_heartbeat.steady) <= EXPIRY_MILLIS;
+            let live = now.since(member.last_heartbeat.steady) <= HEARTBEAT_TIMEOUT_MILLIS;
             if !live {
                 expired.push(*id);
             }
@@ -224,7 +224,7 @@ impl Consumers {
     pub fn expire(&mut self, now: Moment) -> (ChangedGroups, Vec<ConnectionId>) {
         let mut expired = Vec::new();
         let changed = self.remove_members(|_, id, member| {
-            let is_expired = now.since(member.last_heartbeat.steady) > EXPIRY_MILLIS;
+            let is_expired = now.since(member.last_heartbeat.steady) > HEARTBEAT_TIMEOUT_MILLIS;
             if is_expired {
                 expired.push(id);
             }
@@ -269,7 +269,7 @@ impl Consumers {
     }
 
     /// Returns the online groups that subscribe to a topic.
-    pub fn groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+    pub fn groups_subscribed_to<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         self.groups.iter().filter(move |(_, group)| group.subscriptions.contains_key(topic)).map(|(name, _)| name)
     }
 
@@ -370,7 +370,7 @@ mod tests {
         assert_eq!(heartbeat(&mut consumers, 1, 1, &one), [] as [u64; 0]);
         assert_eq!(heartbeat(&mut consumers, 2, 1, &one), [1, 2]);
         assert_eq!(heartbeat(&mut consumers, 2, 2, &two), [1, 2]);
-        assert_eq!(consumers.groups_of("u").count(), 1);
+        assert_eq!(consumers.groups_subscribed_to("u").count(), 1);
         assert_eq!(notified(consumers.unregister("g", ConnectionId(1))), [2]);
         assert_eq!(notified(consumers.on_connection_closed(ConnectionId(2))), [] as [u64; 0]);
         assert!(consumers.get("g").is_none());
@@ -391,7 +391,7 @@ mod tests {
         assert_eq!(found(&producers, "a"), Some(1));
         producers.register("h", ConnectionId(1), named("c"));
         assert_eq!(["a", "c"].map(|client| found(&producers, client)), [None, Some(1)]);
-        producers.expire(Moment(EXPIRY_MILLIS + 1));
+        producers.expire(Moment(HEARTBEAT_TIMEOUT_MILLIS + 1));
         assert_eq!((found(&producers, "c"), producers.by_client.len()), (None, 0));
     }
 
@@ -416,7 +416,7 @@ mod tests {
         let data = data(MessageModel::Clustering, &[("t", 1)]);
         heartbeat(&mut consumers, 1, 0, &data);
         heartbeat(&mut consumers, 2, 1, &data);
-        let (changed, expired) = consumers.expire(Moment(EXPIRY_MILLIS + 1));
+        let (changed, expired) = consumers.expire(Moment(HEARTBEAT_TIMEOUT_MILLIS + 1));
         assert_eq!((notified(changed), expired), (vec![2], vec![ConnectionId(1)]));
     }
 

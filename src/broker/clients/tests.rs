@@ -10,7 +10,7 @@ use crate::protocol::codes::request::*;
 use crate::remoting::ConnectionId;
 
 /// Returns the connections notified of a change to group `g` since the last call.
-fn notified(broker: &mut TestBroker) -> Vec<u64> {
+fn take_notified_connections(broker: &mut TestBroker) -> Vec<u64> {
     let notified_connection = |action: Action| match action {
         Action::NotifyClient { to, command } if command.code == NOTIFY_CONSUMER_IDS_CHANGED => {
             assert_eq!((command.ext.get("consumerGroup"), command.is_oneway()), (Some("g"), true));
@@ -31,15 +31,15 @@ fn members_are_notified_of_group_changes() {
         broker.machine.core.metadata.topics.get("%RETRY%g").is_some()
             && broker.machine.core.metadata.groups.get("g").is_some()
     );
-    assert_eq!(notified(&mut broker), [1]);
+    assert_eq!(take_notified_connections(&mut broker), [1]);
     broker.heartbeat(1, "g", &["t"]);
-    assert!(notified(&mut broker).is_empty());
+    assert!(take_notified_connections(&mut broker).is_empty());
     broker.heartbeat(2, "g", &["t"]);
-    assert_eq!(notified(&mut broker), [1, 2]);
+    assert_eq!(take_notified_connections(&mut broker), [1, 2]);
     let ids = broker.call(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
     assert_eq!(ids.body.to_bytes(), r#"{"consumerIdList":["client-1","client-2"]}"#.as_bytes());
     broker.handle_event(Event::ConnectionClosed(ConnectionId(2)));
-    assert_eq!(notified(&mut broker), [1]);
+    assert_eq!(take_notified_connections(&mut broker), [1]);
     let id = broker.send(command(
         UNREGISTER_CLIENT,
         &[("clientID", "client-1"), ("consumerGroup", "g"), ("producerGroup", "p")],
@@ -63,7 +63,7 @@ fn clients_without_heartbeats_are_disconnected() {
         .iter()
         .any(|action| matches!(action, Action::Disconnect { connection: ConnectionId(1), .. }));
     assert!(closed);
-    assert_eq!(notified(&mut broker), [2]);
+    assert_eq!(take_notified_connections(&mut broker), [2]);
 }
 
 #[test]

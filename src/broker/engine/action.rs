@@ -295,7 +295,7 @@ pub enum CleanupTarget {
 
 impl AfterAppend {
     /// Returns whether the append is a follow-up to a message accepted earlier, such as its retry or delayed delivery.
-    pub(super) fn copies_accepted_message(&self) -> bool {
+    pub(super) fn is_follow_up_of_accepted_message(&self) -> bool {
         matches!(
             self,
             AfterAppend::Transaction(_)
@@ -318,7 +318,7 @@ pub enum AfterAppend {
     /// A record that ends a transaction, or a new copy of its half message.
     Transaction(Box<crate::broker::transactions::TransactionWrite>),
     /// A consumer's reply message (request-reply).
-    Reply {
+    ReplyMessage {
         /// The reply.
         reply: Box<PendingReply>,
         /// The result of pushing the reply to the requesting client.

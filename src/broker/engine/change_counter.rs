@@ -5,7 +5,7 @@
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChangeCounter {
     count: u64,
-    saved: u64,
+    count_at_last_save: u64,
 }
 
 impl ChangeCounter {
@@ -22,12 +22,12 @@ impl ChangeCounter {
     /// Whether something changed since the last [`ChangeCounter::begin_save`].
     #[must_use]
     pub fn is_dirty(self) -> bool {
-        self.count != self.saved
+        self.count != self.count_at_last_save
     }
 
     /// Marks the table clean because it is about to be written. Later changes make it dirty again.
     pub fn begin_save(&mut self) {
-        self.saved = self.count;
+        self.count_at_last_save = self.count;
     }
 
     /// Returns the number of changes so far.

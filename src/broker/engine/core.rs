@@ -78,7 +78,7 @@ use crate::broker::{lite, transactions};
 pub use super::request::Client;
 
 /// The interval between checks for inactive clients and expired locks (Java: `ClientHousekeepingService`).
-const HOUSEKEEPING_MILLIS: i64 = 10_000;
+const HOUSEKEEPING_INTERVAL_MILLIS: i64 = 10_000;
 
 /// The contents of a broker's metadata files at startup (see [`ConfigFile`]).
 #[derive(Debug, Default)]
@@ -159,11 +159,13 @@ impl Core {
         let levels: Vec<i64> =
             config.delay_levels.0.iter().map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX)).collect();
         let mut delays = Delays::new(time, &levels);
-        let range = |queue| {
-            let range = view.queue_range(topic_name::SCHEDULE, queue);
-            (range.min, range.max)
+        let queue_offset_range = |queue| {
+            let queue_offset_range = view.queue_range(topic_name::SCHEDULE, queue);
+            (queue_offset_range.min, queue_offset_range.max)
         };
-        delays.load(time, loaded.delay_offsets.as_deref(), range).map_err(in_file(ConfigFile::DelayOffsets))?;
+        delays
+            .load(time, loaded.delay_offsets.as_deref(), queue_offset_range)
+            .map_err(in_file(ConfigFile::DelayOffsets))?;
         let unique_ids = UniqueIds::new(config.addresses.client, seed);
         let initial_end = view.log_range().1;
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
@@ -221,7 +223,7 @@ impl Core {
             Event::Request { id, client, command } => self.handle_request(now, id, &client, command, actions),
             Event::ConnectionClosed(connection) => self.on_connection_closed(connection, actions),
             Event::CongestionCleared(connection) => self.pop.on_connection_drained(connection),
-            Event::PullCompleted(pulled) => self.on_pulled(&pulled),
+            Event::PullCompleted(pulled) => self.on_pull_completed(&pulled),
             Event::Pop(scanned) => pop::handler::scanned(self, scanned, actions),
             Event::PullEmpty { pull, read } => {
                 on_empty_pull(&mut self.consumption, &self.ha, &mut self.stats, &self.turn, pull, &read, actions)
@@ -247,10 +249,10 @@ impl Core {
             Event::EpochsSaved { result } => self.on_epochs_saved(result),
             Event::SlavesSaved { result } => self.ha.group.slaves.on_written(self.turn.time.steady, result.is_ok()),
             Event::ReplicaFileSaved { file, result } => self.on_replica_file_saved(file, result, actions),
-            Event::Raft(event) => self.raft_event(now, event, actions),
+            Event::Raft(event) => self.handle_raft_event(now, event, actions),
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
             Event::MetadataFetched(fetched) => self.adopt_table(now, fetched, actions),
-            Event::MasterStatus(original) => self.ha.on_upstream_status(original),
+            Event::MasterStatus(upstream_status) => self.ha.on_upstream_status(upstream_status),
             Event::MembersUpdated(members) => {
                 on_member_group(&mut self.consumption, &mut self.schedule, &mut self.ha, &self.turn, members, actions)
             }
@@ -297,7 +299,7 @@ impl Core {
             AfterAppend::MetadataChange { sequence: number, responses } => {
                 self.on_metadata_change_appended(now, number, responses, result, actions)
             }
-            AfterAppend::Pop(written) => pop::handler::on_appended(self, written, result, actions),
+            AfterAppend::Pop(tag) => pop::handler::on_appended(self, tag, result, actions),
             AfterAppend::LiteJournal => lite::handler::on_journal_appended(&self.turn, result),
             AfterAppend::Offsets { table } => {
                 if result.is_err() {
@@ -305,8 +307,8 @@ impl Core {
                 }
             }
             AfterAppend::Send(sent) => self.on_send_appended(elapsed, sent, result, actions),
-            AfterAppend::Transaction(written) => transactions::handler::on_write_done(self, *written, result, actions),
-            AfterAppend::Reply { reply, push_result, durability } => {
+            AfterAppend::Transaction(tag) => transactions::handler::on_write_done(self, *tag, result, actions),
+            AfterAppend::ReplyMessage { reply, push_result, durability } => {
                 self.on_reply_stored(elapsed, (&reply, push_result, durability), result, actions);
             }
             AfterAppend::SendBack { to, group, topic, is_dead_letter, durability } => match result {
@@ -375,16 +377,16 @@ impl Core {
         maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.turn, actions);
         if self.ha.may_start_deliveries(&self.turn) {
             self.schedule.delays.wake_for_retention(self.turn.time, self.turn.view.expiring_before());
-            let polls = self.schedule.delays.poll(self.turn.time);
+            let polls = self.schedule.delays.start_due_reads(self.turn.time);
             actions.extend(polls.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
         }
         let (topics, offsets) = (&self.metadata.topics, &self.consumption.offsets);
         self.stats.run_maintenance(steady, day, |topic, pair| {
             topics.get(topic).is_some() && pair.is_none_or(|pair| offsets.contains(pair))
         });
-        if steady.since(self.last_housekeeping) >= HOUSEKEEPING_MILLIS {
+        if steady.since(self.last_housekeeping) >= HOUSEKEEPING_INTERVAL_MILLIS {
             self.last_housekeeping = steady;
-            self.housekeeping(actions);
+            self.run_housekeeping(actions);
         }
         self.persist_due_files(actions);
         self.notify_table_watchers(actions);
@@ -403,7 +405,7 @@ impl Core {
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
         let deadlines = [
-            Some(self.last_housekeeping.plus(HOUSEKEEPING_MILLIS)),
+            Some(self.last_housekeeping.plus(HOUSEKEEPING_INTERVAL_MILLIS)),
             Some(self.stats.next_deadline()),
             self.consumption.pending_pulls.next_deadline(),
             self.pop.next_deadline(),
@@ -453,7 +455,7 @@ impl Core {
         }
     }
 
-    fn on_pulled(&mut self, pulled: &PullCompleted) {
+    fn on_pull_completed(&mut self, pulled: &PullCompleted) {
         let now = self.turn.time.steady;
         let messages = pulled.messages as u64;
         self.stats.record_delivery(now, &pulled.topic, &pulled.group, messages, pulled.bytes as u64);
@@ -540,7 +542,7 @@ impl Core {
             }
             self.pop.on_arrival(&arrival);
             if !self.consumption.pending_pulls.is_empty() {
-                let woken = self.consumption.pending_pulls.wake(
+                let woken = self.consumption.pending_pulls.release_matching(
                     &arrival.topic,
                     arrival.queue,
                     arrival.queue_offset,
@@ -563,20 +565,20 @@ impl Core {
     /// flushed again.
     fn on_store_failed(&mut self, now: Millis, reason: &str, actions: &mut Vec<Action>) {
         self.store_failure = Some(reason.to_owned());
-        self.raft_event(now, raft::Event::DiskFailed { reason: reason.to_owned() }, actions);
-        self.fail_waiters(&Error::Append(AppendError::Poisoned(reason.to_owned())), actions);
+        self.handle_raft_event(now, raft::Event::DiskFailed { reason: reason.to_owned() }, actions);
+        self.fail_durability_waiters(&Error::Append(AppendError::Poisoned(reason.to_owned())), actions);
         self.stop_replica(actions);
     }
 
     fn on_stopping(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        self.raft_event(now, raft::Event::DiskFailed { reason: "the broker stops".to_owned() }, actions);
+        self.handle_raft_event(now, raft::Event::DiskFailed { reason: "the broker stops".to_owned() }, actions);
         self.stop_replica(actions);
         self.pop.begin_shutdown(&self.turn, actions);
         lite::handler::on_connection_closed(self, None, actions);
-        self.release_waiters(actions);
+        self.release_watches_and_pulls(actions);
     }
 
-    fn housekeeping(&mut self, actions: &mut Vec<Action>) {
+    fn run_housekeeping(&mut self, actions: &mut Vec<Action>) {
         let now = self.turn.time.steady;
         let mut inactive = self.clients.producers.expire(now);
         let (changed, consumers) = self.clients.consumers.expire(now);

@@ -37,7 +37,7 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::handler::slave::{ReplicationError, apply_replication};
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::pop;
-use crate::broker::scheduled::timer::handler::dequeue::timer_delivery;
+use crate::broker::scheduled::timer::handler::dequeue::update_delivery_mode;
 use crate::broker::send::handler::fast_path::{AcceptedSend, FastPathSend};
 
 /// A disk write that must complete before a metadata file is written.
@@ -95,7 +95,7 @@ pub enum Input {
 #[derive(Default)]
 pub struct Inputs {
     raft_events: Vec<raft::Event>,
-    internal: Vec<Input>,
+    internal_inputs: Vec<Input>,
     client_events: VecDeque<(Event, Option<Box<FastPathSend>>)>,
     must_yield: bool,
 }
@@ -104,7 +104,7 @@ impl Inputs {
     /// Returns whether there are no inputs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.raft_events.is_empty() && self.internal.is_empty() && self.client_events.is_empty()
+        self.raft_events.is_empty() && self.internal_inputs.is_empty() && self.client_events.is_empty()
     }
 
     /// Returns whether the last turn used up its budget for parsing filter expressions, in which case some requests may
@@ -123,7 +123,7 @@ impl Inputs {
                 self.push_prepared(Event::Request { id, client, command }, fast_path);
             }
             Input::Event(event @ Event::ConnectionClosed(_)) => self.client_events.push_back((event, None)),
-            input => self.internal.push(input),
+            input => self.internal_inputs.push(input),
         }
     }
 
@@ -151,7 +151,7 @@ pub struct Machine {
 struct Scratch {
     actions: Vec<Action>,
     spare_actions: Vec<Action>,
-    batch: Vec<PendingAppend>,
+    pending_appends: Vec<PendingAppend>,
 }
 
 /// One of the appends that are written together.
@@ -164,7 +164,9 @@ enum PendingAppend {
 impl PendingAppend {
     fn entry(&self, store_host: SocketAddr) -> Entry<'_> {
         match self {
-            PendingAppend::Messages(messages, then) if then.copies_accepted_message() => Entry::Copies(messages),
+            PendingAppend::Messages(messages, then) if then.is_follow_up_of_accepted_message() => {
+                Entry::Copies(messages)
+            }
             PendingAppend::Messages(messages, _) => Entry::Messages(messages),
             PendingAppend::FastPath(send) => send.entry(store_host),
         }
@@ -194,7 +196,7 @@ impl Machine {
         }
         // Apply role changes first, so that a deposed leader assigns no queue offsets in this turn.
         self.execute_all(now, &mut actions, host);
-        for input in inputs.internal.drain(..) {
+        for input in inputs.internal_inputs.drain(..) {
             self.handle_input(now, input, &mut actions, host);
         }
         self.core.consumption.filters.begin_turn();
@@ -283,7 +285,7 @@ impl Machine {
     /// Carries out all pending actions, then runs time-based maintenance and submits the store's jobs.
     fn finish_turn(&mut self, now: Now, day: i64, actions: &mut Vec<Action>, host: &mut impl Host) {
         if self.store.awaits_epoch() && self.core.ha.log.epoch_log.is_saved() {
-            self.store.epoch_saved();
+            self.store.on_epoch_saved();
         }
         self.execute_all(now, actions, host);
         self.reput(now, actions);
@@ -313,7 +315,7 @@ impl Machine {
             self.store.add_external_timer_progress(&progress);
         }
         self.core.schedule.timers.is_wheel_behind = self.store.has_unsaved_timer_progress();
-        self.store.deliver_timers(timer_delivery(&mut self.core.schedule, &self.core.ha, &self.core.turn));
+        self.store.deliver_timers(update_delivery_mode(&mut self.core.schedule, &self.core.ha, &self.core.turn));
     }
 
     fn execute_all(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
@@ -322,23 +324,23 @@ impl Machine {
             for action in current.drain(..) {
                 match action {
                     Action::Append { messages, then } => {
-                        self.scratch.batch.push(PendingAppend::Messages(messages, then))
+                        self.scratch.pending_appends.push(PendingAppend::Messages(messages, then))
                     }
-                    Action::AppendFastPath(send) => self.scratch.batch.push(PendingAppend::FastPath(send)),
+                    Action::AppendFastPath(send) => self.scratch.pending_appends.push(PendingAppend::FastPath(send)),
                     Action::RespondLazily { to, lazy_response: response } => {
                         host.respond_lazily(&self.core, to, response)
                     }
                     // Append earlier sends first, so that they are deleted along with the topic.
-                    Action::DeleteTopic { .. } if !self.scratch.batch.is_empty() => {
-                        self.append(now, actions, host);
+                    Action::DeleteTopic { .. } if !self.scratch.pending_appends.is_empty() => {
+                        self.append_pending_batch(now, actions, host);
                         self.execute(action, host);
                     }
                     action => self.execute(action, host),
                 }
             }
             self.scratch.spare_actions = current;
-            if !self.scratch.batch.is_empty() {
-                self.append(now, actions, host);
+            if !self.scratch.pending_appends.is_empty() {
+                self.append_pending_batch(now, actions, host);
             }
             while let Some(event) = host.poll_event() {
                 self.core.handle(now, event, actions);
@@ -346,8 +348,8 @@ impl Machine {
         }
     }
 
-    fn append(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
-        let Machine { core, store, scratch: Scratch { batch, .. }, .. } = self;
+    fn append_pending_batch(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
+        let Machine { core, store, scratch: Scratch { pending_appends: batch, .. }, .. } = self;
         let log_write = LogWrite::Messages {
             appends: batch.len(),
             busy_after: core.turn.config.requests.page_cache_busy,
@@ -424,8 +426,8 @@ impl Machine {
     fn execute(&mut self, action: Action, host: &mut impl Host) {
         match action {
             Action::DeleteTopic { topic } => self.store.delete_topic(&topic),
-            Action::Clean(CleanupTarget::Log) => self.store.delete_expired(),
-            Action::Clean(CleanupTarget::Queues) => self.store.clean_queues(),
+            Action::Clean(CleanupTarget::Log) => self.store.request_expired_deletion(),
+            Action::Clean(CleanupTarget::Queues) => self.store.request_queue_cleanup(),
             Action::FlushLog => self.store.request_flush(),
             Action::BecomeFollower => self.store.follow_master(),
             Action::Commit { end } => self.store.commit(end),

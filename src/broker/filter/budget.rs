@@ -16,7 +16,7 @@ const RECORD_BYTES_PER_UNIT: usize = 8;
 /// The work that one read has done.
 #[derive(Debug)]
 pub struct FilterBudget {
-    spent: usize,
+    cost_spent: usize,
     read_mode: ReadMode,
 }
 
@@ -24,13 +24,13 @@ impl FilterBudget {
     /// Creates the budget for a new read.
     #[must_use]
     pub fn new(read_mode: ReadMode) -> FilterBudget {
-        FilterBudget { spent: 0, read_mode }
+        FilterBudget { cost_spent: 0, read_mode }
     }
 
     /// Whether the read must end before the next message.
     #[must_use]
     pub fn is_spent(&self) -> bool {
-        self.spent >= READ_COST_MAX
+        self.cost_spent >= READ_COST_MAX
     }
 
     /// Evaluates the filter for one message and adds its cost to the work done.
@@ -38,14 +38,16 @@ impl FilterBudget {
     /// # Errors
     /// [`ReadError::WouldBlock`] in a `CacheOnly` read, which runs on an async runtime thread, if this message alone
     /// would exceed the budget. An evaluation cannot be interrupted, so the read has to be repeated on the I/O pool.
-    pub fn matches(&mut self, filter: &Filter, record: &RecordView<'_>) -> Result<bool, ReadError> {
+    pub fn evaluate_and_charge(&mut self, filter: &Filter, record: &RecordView<'_>) -> Result<bool, ReadError> {
         let properties = record.properties_text();
         let evaluation = filter.prepare(&properties);
         if evaluation.cost() > READ_COST_MAX && self.read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
-        self.spent =
-            self.spent.saturating_add(evaluation.cost()).saturating_add(record.bytes.len() / RECORD_BYTES_PER_UNIT);
+        self.cost_spent = self
+            .cost_spent
+            .saturating_add(evaluation.cost())
+            .saturating_add(record.bytes.len() / RECORD_BYTES_PER_UNIT);
         Ok(evaluation.matches())
     }
 }

@@ -43,10 +43,10 @@ pub struct Discard {
     /// If set, only retries from these queues of the original topic are discarded.
     pub queues: Option<Range<i32>>,
     /// Only retries stored before this commit log offset are discarded.
-    pub end: PhysicalOffset,
+    pub log_end: PhysicalOffset,
     /// Only retries stored no later than this time are discarded. After a failover has truncated the log, newer records
     /// may be stored before `log_end`.
-    pub time: Millis,
+    pub discarded_at: Millis,
 }
 
 impl Discard {
@@ -59,11 +59,11 @@ impl Discard {
         log_start: PhysicalOffset,
         bytes_max: usize,
     ) -> usize {
-        attributes.retain(|name, value| Discard::parse(name, value).is_none_or(|discard| discard.end > log_start));
-        attributes.insert(self.attribute_name(), format!("{}:{}", self.end, self.time));
+        attributes.retain(|name, value| Discard::parse(name, value).is_none_or(|discard| discard.log_end > log_start));
+        attributes.insert(self.attribute_name(), format!("{}:{}", self.log_end, self.discarded_at));
         let mut evicted = 0;
         while attributes.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > bytes_max
-            && let Some(oldest) = Discard::from_attributes(attributes).min_by_key(|discard| discard.end)
+            && let Some(oldest) = Discard::from_attributes(attributes).min_by_key(|discard| discard.log_end)
             && attributes.remove(&oldest.attribute_name()).is_some()
         {
             evicted += 1;
@@ -99,7 +99,12 @@ impl Discard {
             None => None,
         };
         let (end, time) = value.split_once(':')?;
-        Some(Discard { owner, queues, end: PhysicalOffset(end.parse().ok()?), time: Millis(time.parse().ok()?) })
+        Some(Discard {
+            owner,
+            queues,
+            log_end: PhysicalOffset(end.parse().ok()?),
+            discarded_at: Millis(time.parse().ok()?),
+        })
     }
 
     /// Returns whether this discard applies to `record`, which must be a retry of its owner. A retry that does not name
@@ -110,8 +115,8 @@ impl Discard {
             RetryOwner::Pull(Some(topic)) => record.property(key::RETRY_TOPIC) == Some(&**topic),
             RetryOwner::Pull(None) | RetryOwner::Pop(_) => true,
         };
-        record.physical_offset < self.end
-            && record.store_timestamp <= self.time
+        record.physical_offset < self.log_end
+            && record.store_timestamp <= self.discarded_at
             && matches_topic()
             && self.queues.as_ref().is_none_or(|queues| queue().is_some_and(|queue: i32| queues.contains(&queue)))
     }
@@ -171,7 +176,7 @@ impl RetryFilter {
 
     /// Removes the records that the filter does not accept from a pull's batch.
     #[must_use]
-    pub fn apply(&self, batch: ReadBatch) -> ReadBatch {
+    pub fn filter_batch(&self, batch: ReadBatch) -> ReadBatch {
         if batch.read.status != GetStatus::Found {
             return batch;
         }
@@ -233,7 +238,12 @@ mod tests {
     use super::*;
 
     fn discard(topic: &str, end: i64) -> Discard {
-        Discard { owner: RetryOwner::Pull(Some(topic.into())), queues: None, end: PhysicalOffset(end), time: Millis(7) }
+        Discard {
+            owner: RetryOwner::Pull(Some(topic.into())),
+            queues: None,
+            log_end: PhysicalOffset(end),
+            discarded_at: Millis(7),
+        }
     }
 
     #[test]

@@ -30,16 +30,16 @@ const READ_MESSAGES_MAX: i64 = 1_000;
 const READ_BYTES_TARGET: usize = 256 * 1024;
 
 /// The maximum search time of a pull without long polling. Clients time out after 30 s.
-pub const UNSUSPENDED_SEARCH_MILLIS: i64 = 5_000;
+pub const SHORT_POLL_SEARCH_MILLIS: i64 = 5_000;
 
 /// The maximum total size of cached expressions. Beyond it the cache is cleared, and those in use are parsed again.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// The cost of parsing one byte of an expression. Hashing one byte for a cache lookup costs 1.
-const PARSE_COST: usize = 16;
+const PARSE_COST_PER_BYTE: usize = 16;
 
 /// The cost of lookups and parsing after which a turn accepts no more requests. It equals the cost of parsing 32 KiB.
-const TURN_COST_MAX: usize = PARSE_COST * (32 << 10);
+const TURN_COST_MAX: usize = PARSE_COST_PER_BYTE * (32 << 10);
 
 /// The maximum number of characters of an expression shown in a log line.
 const LOGGED_CHARS_MAX: usize = 200;
@@ -60,7 +60,7 @@ impl SqlSearch {
     }
 
     /// Adds `messages` to the number of skipped messages, and returns whether the search may continue.
-    pub fn skip(&mut self, now: Moment, messages: i64) -> bool {
+    pub fn record_skipped(&mut self, now: Moment, messages: i64) -> bool {
         self.messages_left -= messages;
         self.messages_left > 0 && now < self.deadline
     }
@@ -128,7 +128,7 @@ impl SqlSearch {
             let (record, remaining) = rest.split_at(*length);
             rest = remaining;
             let Ok(view) = RecordView::parse(record, BodyCrc::Trust) else { continue };
-            if budget.matches(&self.filter, &view)? {
+            if budget.evaluate_and_charge(&self.filter, &view)? {
                 records.extend_from_slice(record);
                 lengths.push(*length);
             }
@@ -157,7 +157,7 @@ fn filtered_batch(last: ReadResult, records: Vec<u8>, lengths: Vec<usize>) -> Re
 #[derive(Debug, Default)]
 pub struct FilterCache {
     by_expression: HashMap<String, Arc<Filter>>,
-    bytes: usize,
+    expression_bytes: usize,
     /// The cost of lookups and parsing in the current turn.
     turn_cost: usize,
 }
@@ -167,7 +167,12 @@ impl FilterCache {
     ///
     /// # Errors
     /// Fails if the expression type is unknown or disabled, or the expression cannot be parsed.
-    pub fn find(&mut self, is_enabled: bool, kind: &str, expression: &str) -> Result<Option<Arc<Filter>>, Error> {
+    pub fn get_or_parse_filter(
+        &mut self,
+        is_enabled: bool,
+        kind: &str,
+        expression: &str,
+    ) -> Result<Option<Arc<Filter>>, Error> {
         let unsupported = |reason| Err(Error::FilterUnsupported { kind: kind.to_owned(), reason });
         self.turn_cost += expression.len();
         match kind {
@@ -196,7 +201,7 @@ impl FilterCache {
         if let Some(filter) = self.by_expression.get(expression) {
             return Ok(Arc::clone(filter));
         }
-        self.turn_cost += PARSE_COST * expression.len();
+        self.turn_cost += PARSE_COST_PER_BYTE * expression.len();
         let filter = Arc::new(Filter::parse(expression)?);
         if let Some(characters) = filter.ignored_from() {
             let expression: String = expression.chars().take(LOGGED_CHARS_MAX).collect();
@@ -207,10 +212,10 @@ impl FilterCache {
                  ignored, as in Java"
             );
         }
-        if self.bytes + expression.len() > CACHE_BYTES_MAX {
-            (self.by_expression, self.bytes) = (HashMap::new(), 0);
+        if self.expression_bytes + expression.len() > CACHE_BYTES_MAX {
+            (self.by_expression, self.expression_bytes) = (HashMap::new(), 0);
         }
-        self.bytes += expression.len();
+        self.expression_bytes += expression.len();
         self.by_expression.insert(expression.to_owned(), Arc::clone(&filter));
         Ok(filter)
     }
@@ -225,21 +230,21 @@ mod tests {
         let search = || SqlSearch::new(Arc::new(Filter::parse("a = 1").unwrap()), Moment(10));
         let (mut one, mut other) = (search(), search());
         assert!(!one.has_skipped());
-        assert!(one.skip(Moment(9), SKIPPED_MESSAGES_MAX - 1) && one.has_skipped());
-        assert!(!one.skip(Moment(9), 1));
-        assert!(!other.skip(Moment(10), 1));
+        assert!(one.record_skipped(Moment(9), SKIPPED_MESSAGES_MAX - 1) && one.has_skipped());
+        assert!(!one.record_skipped(Moment(9), 1));
+        assert!(!other.record_skipped(Moment(10), 1));
     }
 
     #[test]
     fn expressions_are_cached_until_the_cache_is_full() {
         let mut filters = FilterCache::default();
-        let mut find = |expression: &str| filters.find(true, "SQL92", expression).unwrap().unwrap();
+        let mut find = |expression: &str| filters.get_or_parse_filter(true, "SQL92", expression).unwrap().unwrap();
         let first = find("a = 1");
         assert!(Arc::ptr_eq(&first, &find("a = 1")));
         for number in 0..=CACHE_BYTES_MAX / 60_000 {
             find(&format!("a = {number}{}", " ".repeat(60_000)));
         }
         assert!(!Arc::ptr_eq(&first, &find("a = 1")));
-        assert!(filters.bytes <= CACHE_BYTES_MAX && filters.by_expression.len() < 10);
+        assert!(filters.expression_bytes <= CACHE_BYTES_MAX && filters.by_expression.len() < 10);
     }
 }

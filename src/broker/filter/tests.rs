@@ -16,7 +16,7 @@ use crate::protocol::sql92::Filter;
 use crate::store::{ReadError, ReadMode};
 
 const TERMS: usize = 3_000;
-const BACKLOG: usize = 200;
+const NON_MATCHING_MESSAGES: usize = 200;
 /// No read may evaluate more comparisons than this.
 const READ_COMPARISONS_MAX: usize = 25_000;
 
@@ -76,16 +76,19 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
             let mut broker = broker_with_sql_enabled();
             let held: Option<RequestId> = is_held.then(|| broker.send(consume_request(code, 0, &shops_expression(0))));
             let reads = broker.reads;
-            produce(&mut broker, std::iter::repeat_n("other", BACKLOG).chain(["s2999"]));
+            produce(&mut broker, std::iter::repeat_n("other", NON_MATCHING_MESSAGES).chain(["s2999"]));
             let id = held.unwrap_or_else(|| broker.send(consume_request(code, 0, &shops_expression(0))));
 
             let response = broker.take_response(id).expect("the last message matches");
             match code {
                 NOTIFICATION => assert_eq!(response.ext.get("hasMsg"), Some("true")),
-                _ => assert_eq!(offsets(&response), [BACKLOG as i64]),
+                _ => assert_eq!(offsets(&response), [NON_MATCHING_MESSAGES as i64]),
             }
             let reads = broker.reads - reads;
-            assert!(BACKLOG * TERMS / reads <= READ_COMPARISONS_MAX, "code {code}, held {is_held}: {reads} reads");
+            assert!(
+                NON_MATCHING_MESSAGES * TERMS / reads <= READ_COMPARISONS_MAX,
+                "code {code}, held {is_held}: {reads} reads"
+            );
         }
     }
 }
@@ -114,9 +117,12 @@ fn a_message_that_exceeds_the_budget_alone_is_evaluated_on_the_io_pool() {
     let record = RecordView::parse(&bytes, BodyCrc::Check).unwrap();
     let filter = Filter::parse(&["shop CONTAINS 'y'"; 100].join(" OR ")).unwrap();
 
-    assert!(matches!(FilterBudget::new(ReadMode::CacheOnly).matches(&filter, &record), Err(ReadError::WouldBlock)));
+    assert!(matches!(
+        FilterBudget::new(ReadMode::CacheOnly).evaluate_and_charge(&filter, &record),
+        Err(ReadError::WouldBlock)
+    ));
     let mut on_pool = FilterBudget::new(ReadMode::Blocking);
-    assert!(!on_pool.matches(&filter, &record).unwrap());
+    assert!(!on_pool.evaluate_and_charge(&filter, &record).unwrap());
     assert!(on_pool.is_spent());
 }
 

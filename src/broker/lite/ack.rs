@@ -46,12 +46,12 @@ impl InheritedHandles {
         self.reset_groups.insert(Arc::clone(group));
     }
 
-    fn includes(&self, delivery: &Delivery) -> bool {
+    fn is_inherited(&self, delivery: &Delivery) -> bool {
         self.issued_before.is_some_and(|before| delivery.pop_time < before)
     }
 
     fn is_valid(&self, delivery: &Delivery) -> bool {
-        self.includes(delivery) && !self.reset_groups.contains(&delivery.pair.group)
+        self.is_inherited(delivery) && !self.reset_groups.contains(&delivery.pair.group)
     }
 }
 
@@ -123,8 +123,8 @@ impl Lite {
             });
             return Ok(Some(ok()));
         }
-        let is_done = context.offsets.committed(pair, LITE_QUEUE).is_some_and(|committed| *offset < committed);
-        if is_done || !self.inherited.includes(&delivery) {
+        let is_already_acked = context.offsets.committed(pair, LITE_QUEUE).is_some_and(|committed| *offset < committed);
+        if is_already_acked || !self.inherited_handles.is_inherited(&delivery) {
             return Ok(Some(ok()));
         }
         // The lite topic may have passed to another client before the restart or failover, which ends the delivery.
@@ -146,7 +146,7 @@ impl Lite {
     ) {
         let Delivery { pair, offset, .. } = &delivery;
         let is_valid = self.journal.is_replayed()
-            && self.inherited.is_valid(&delivery)
+            && self.inherited_handles.is_valid(&delivery)
             && self.leases.get(pair).is_none()
             && context.turn.view.lite_serial(&pair.topic) == serial
             && context.offsets.committed(pair, LITE_QUEUE) == Some(*offset);
@@ -174,13 +174,13 @@ impl Lite {
             .leases
             .get(&pair)
             .and_then(|lease| lease.unacked.iter().find(|message| message.matches_handle(offset, pop_time)));
-        let newest = message.ok_or_else(stale_handle_error)?.last_pop_time;
-        if ExactHandle::decode(&command.ext)?.exact_handle && pop_time != newest {
+        let newest_pop_time = message.ok_or_else(stale_handle_error)?.last_pop_time;
+        if ExactHandle::decode(&command.ext)?.exact_handle && pop_time != newest_pop_time {
             return Err(Error::NoMessage { reason: "the message has a newer handle".to_owned() });
         }
         let now = context.turn.time;
         let (visible_at, new_pop_time) =
-            (now.steady.plus(header.invisible_time), self.leases.clock.next_after(newest, now.wall));
+            (now.steady.plus(header.invisible_time), self.leases.clock.next_after(newest_pop_time, now.wall));
         self.change_lease(context, &pair, None, |lease| {
             let Some(message) = lease.unacked.iter_mut().find(|message| message.offset == offset) else { return };
             (message.visible_at, message.last_pop_time) = (visible_at, new_pop_time);

@@ -60,7 +60,7 @@ impl Lite {
             request::GET_LITE_TOPIC_INFO => self.lite_topic_info(context, &header)?,
             request::GET_LITE_GROUP_INFO => group_info(context, &header)?,
             _ => {
-                parent_of(context, header.group)?;
+                parent_topic_of_group(context, header.group)?;
                 self.subscriptions.mark_group_ready(header.group);
                 return Ok(Some(ok()));
             }
@@ -70,11 +70,11 @@ impl Lite {
     }
 
     fn broker_info(&self, context: &LiteContext<'_>) -> Value {
-        let parents = || context.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent(config));
+        let parents = || context.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent_topic(config));
         let ttl_minutes: BTreeMap<&str, i64> =
             parents().map(|(name, config)| (&**name, attributes::expiration_minutes(config))).collect();
         let groups: BTreeMap<&str, Vec<&str>> =
-            parents().map(|(name, _)| (&**name, groups_of(context, name))).collect();
+            parents().map(|(name, _)| (&**name, groups_bound_to(context, name))).collect();
         json!({
             "storeType": "default",
             "maxLmqNum": context.turn.config.lite.topics_max,
@@ -123,12 +123,15 @@ impl Lite {
 
 fn parent_topic_info(context: &LiteContext<'_>, topic: &str) -> Result<Value, Error> {
     let ttl = attributes::expiration_minutes(attributes::parent_topic(context.catalogue, topic)?.1);
-    let [all, own] = [None, Some(topic)].map(|parent| context.turn.view.lite_queues(parent).len());
-    Ok(json!({ "topic": topic, "ttl": ttl, "groups": groups_of(context, topic), "lmqNum": all, "liteTopicCount": own }))
+    let [count_in_broker, count_in_topic] =
+        [None, Some(topic)].map(|parent| context.turn.view.lite_queues(parent).len());
+    Ok(
+        json!({ "topic": topic, "ttl": ttl, "groups": groups_bound_to(context, topic), "lmqNum": count_in_broker, "liteTopicCount": count_in_topic }),
+    )
 }
 
 fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result<(Value, PendingLookup), Error> {
-    let parent = parent_of(context, header.group)?;
+    let parent = parent_topic_of_group(context, header.group)?;
     let consumer_offset = |queue: &str| context.offsets.get(queue, header.group, LITE_QUEUE);
     let lookup = if header.lite_topic.is_empty() {
         let queues = context.turn.view.lite_queues(Some(parent)).into_iter();
@@ -144,13 +147,13 @@ fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result
     Ok((json!({ "group": header.group, "parentTopic": parent, "liteTopic": header.lite_topic }), lookup))
 }
 
-fn parent_of<'p>(context: &LiteContext<'p>, group: &str) -> Result<&'p str, Error> {
+fn parent_topic_of_group<'p>(context: &LiteContext<'p>, group: &str) -> Result<&'p str, Error> {
     let reason = || format!("group {group} consumes no lite topics: it has no attribute lite.bind.topic");
     attributes::bound_topic(context.catalogue.group(group)?.1)
         .ok_or_else(|| Error::InvalidParameter { reason: reason() })
 }
 
-fn groups_of<'p>(context: &LiteContext<'p>, topic: &str) -> Vec<&'p str> {
+fn groups_bound_to<'p>(context: &LiteContext<'p>, topic: &str) -> Vec<&'p str> {
     context
         .catalogue
         .groups

@@ -14,7 +14,7 @@ use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::lite;
 use crate::protocol::properties::{self, key};
 
-pub(super) fn is_parent(topic: &TopicConfig) -> bool {
+pub(super) fn is_parent_topic(topic: &TopicConfig) -> bool {
     topic.attributes.get("message.type").is_some_and(|kind| kind == "LITE")
 }
 
@@ -34,7 +34,7 @@ pub(super) fn parent_topic<'c>(
 ) -> Result<(&'c Arc<str>, &'c TopicConfig), Error> {
     let (name, config) = catalogue.topic(topic)?;
     let reason = || format!("topic {topic} has no lite topics: it needs the attribute message.type=LITE");
-    if is_parent(config) { Ok((name, config)) } else { Err(Error::InvalidParameter { reason: reason() }) }
+    if is_parent_topic(config) { Ok((name, config)) } else { Err(Error::InvalidParameter { reason: reason() }) }
 }
 
 /// A group that consumes the lite topics of a topic.
@@ -91,7 +91,7 @@ pub(in crate::broker) fn set_dispatch_queue(
     topic: &TopicConfig,
     properties: &mut String,
 ) -> Result<(), Error> {
-    if !is_parent(topic) {
+    if !is_parent_topic(topic) {
         return Ok(());
     }
     let Some(name) = properties::get(properties, key::LITE_TOPIC) else { return Ok(()) };

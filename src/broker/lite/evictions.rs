@@ -22,15 +22,15 @@ type EvictionKey = (LiteConsumer, Arc<str>);
 
 #[derive(Debug, Default)]
 pub(super) struct Evictions {
-    sequences: BTreeMap<EvictionKey, u64>,
-    by_age: BTreeMap<u64, EvictionKey>,
+    sequence_by_key: BTreeMap<EvictionKey, u64>,
+    key_by_sequence: BTreeMap<u64, EvictionKey>,
     /// Changes that have not been written to the journal yet, one line each.
     pending_lines: Vec<String>,
 }
 
 impl Evictions {
     pub(super) fn contains(&self, consumer: &LiteConsumer, queue: &Arc<str>) -> bool {
-        self.sequences.contains_key(&(consumer.clone(), Arc::clone(queue)))
+        self.sequence_by_key.contains_key(&(consumer.clone(), Arc::clone(queue)))
     }
 
     pub(super) fn add(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) {
@@ -45,14 +45,15 @@ impl Evictions {
 
     /// Ends a client's evictions, except from the queues for which `is_still_listed` returns true.
     pub(super) fn clear_client(&mut self, consumer: &LiteConsumer, is_still_listed: impl Fn(&Arc<str>) -> bool) {
-        let keys = self.sequences.range((consumer.clone(), Arc::default())..).map(|(key, _)| key);
+        let keys = self.sequence_by_key.range((consumer.clone(), Arc::default())..).map(|(key, _)| key);
         let ended: Vec<EvictionKey> =
             keys.take_while(|key| key.0 == *consumer).filter(|key| !is_still_listed(&key.1)).cloned().collect();
         ended.into_iter().for_each(|key| self.set_and_record(key, false));
     }
 
     pub(super) fn clear_group(&mut self, group: &str) {
-        let ended: Vec<EvictionKey> = self.sequences.keys().filter(|key| *key.0.group == *group).cloned().collect();
+        let ended: Vec<EvictionKey> =
+            self.sequence_by_key.keys().filter(|key| *key.0.group == *group).cloned().collect();
         ended.into_iter().for_each(|key| self.set_and_record(key, false));
     }
 
@@ -75,18 +76,18 @@ impl Evictions {
     }
 
     fn set(&mut self, key: EvictionKey, is_evicted: bool) {
-        if let Some(sequence) = self.sequences.remove(&key) {
-            self.by_age.remove(&sequence);
+        if let Some(sequence) = self.sequence_by_key.remove(&key) {
+            self.key_by_sequence.remove(&sequence);
         }
         if is_evicted {
-            let sequence = self.by_age.last_key_value().map_or(0, |(newest, _)| newest + 1);
-            self.sequences.insert(key.clone(), sequence);
-            self.by_age.insert(sequence, key);
+            let sequence = self.key_by_sequence.last_key_value().map_or(0, |(newest, _)| newest + 1);
+            self.sequence_by_key.insert(key.clone(), sequence);
+            self.key_by_sequence.insert(sequence, key);
         }
-        if self.by_age.len() > EVICTIONS_MAX
-            && let Some((_, oldest)) = self.by_age.pop_first()
+        if self.key_by_sequence.len() > EVICTIONS_MAX
+            && let Some((_, oldest)) = self.key_by_sequence.pop_first()
         {
-            self.sequences.remove(&oldest);
+            self.sequence_by_key.remove(&oldest);
         }
     }
 }

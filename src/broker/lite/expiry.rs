@@ -16,14 +16,14 @@ use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, ReadError, ReadMode, View};
 
 /// The maximum number of queues that one sweep deletes.
-const EXPIRED_MAX: usize = 1_000;
+const EXPIRED_PER_SWEEP_MAX: usize = 1_000;
 /// The longest pause before the next sweep after a sweep has reached `EXPIRED_PER_SWEEP_MAX`.
 const BACKLOG_PAUSE_MILLIS: i64 = 10_000;
 
 /// The schedule of the master's sweeps for expired lite topics.
 #[derive(Debug, Default)]
 pub(super) struct SweepSchedule {
-    next: Moment,
+    next_due: Moment,
     is_running: bool,
 }
 
@@ -33,12 +33,12 @@ pub(super) struct SweepSchedule {
 pub(super) struct ExpiredQueue {
     queue: Arc<str>,
     serial: u64,
-    end: QueueOffset,
+    max_offset: QueueOffset,
 }
 
 #[derive(Debug)]
 struct ExpirySweep {
-    term: u64,
+    generation: u64,
     /// Parent topics, each with a cutoff: a lite topic expires if its last message was stored before that time.
     parents: Vec<(Arc<str>, Millis)>,
 }
@@ -52,60 +52,63 @@ impl Scan for ExpirySweep {
         let mut expired = Vec::new();
         for (parent, cutoff) in &self.parents {
             for queue in view.lite_queues(Some(parent)) {
-                let Some(serial) = view.lite_serial(&queue).filter(|_| expired.len() < EXPIRED_MAX) else { continue };
+                let Some(serial) = view.lite_serial(&queue).filter(|_| expired.len() < EXPIRED_PER_SWEEP_MAX) else {
+                    continue;
+                };
                 let end = view.queue_range(&queue, LITE_QUEUE).max;
                 if view.store_time(&queue, LITE_QUEUE, end + -1, read_mode)? < Some(*cutoff) {
-                    expired.push(ExpiredQueue { queue, serial, end });
+                    expired.push(ExpiredQueue { queue, serial, max_offset: end });
                 }
             }
         }
-        Ok(ReadOutcome::Expired(self.term, expired).into())
+        Ok(ReadOutcome::Expired(self.generation, expired).into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
         tracing::warn!(reason, "the age of lite topics cannot be read; the next check tries again");
-        ReadOutcome::Expired(self.term, Vec::new()).into()
+        ReadOutcome::Expired(self.generation, Vec::new()).into()
     }
 }
 
 impl Lite {
     /// Starts a sweep if one is due.
-    pub(super) fn sweep(&mut self, context: &mut LiteContext<'_>) {
+    pub(super) fn start_sweep_if_due(&mut self, context: &mut LiteContext<'_>) {
         let (now, options, view) = (context.turn.time, &context.turn.config.lite, &context.turn.view);
         let started_recently = now.steady.since(context.turn.started.steady) < options.life_millis_min;
-        if started_recently || now.steady < self.sweeps.next || self.sweeps.is_running || context.turn.is_slave() {
+        if started_recently || now.steady < self.sweeps.next_due || self.sweeps.is_running || context.turn.is_slave() {
             return;
         }
         // While a deletion is not dispatched yet, a queue name may already refer to a recreated queue.
-        if !self.journal.has_dispatched_inherited(view) || journal::is_pending(view, LITE_DELETIONS) {
+        if !self.journal.has_dispatched_inherited(view) || journal::has_undispatched_records(view, LITE_DELETIONS) {
             return;
         }
-        self.sweeps.next = now.steady.plus(options.sweep_millis);
-        let parents = context.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent(config));
+        self.sweeps.next_due = now.steady.plus(options.sweep_millis);
+        let parents = context.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent_topic(config));
         let ttls = parents.map(|(name, config)| (name, attributes::expiration_minutes(config).saturating_mul(60_000)));
         let expiring = ttls.filter(|(_, ttl)| *ttl > 0);
         let parents: Vec<_> =
             expiring.map(|(name, ttl)| (Arc::clone(name), now.wall.plus(-ttl.max(options.life_millis_min)))).collect();
         if !parents.is_empty() {
             self.sweeps.is_running = true;
-            context.effects.push(LiteEffect::Scan(Arc::new(ExpirySweep { term: self.term, parents })));
+            context.effects.push(LiteEffect::Scan(Arc::new(ExpirySweep { generation: self.generation, parents })));
         }
     }
 
     /// Journals the expiry of the queues that have received no message since the sweep. Subscriptions are kept, because
     /// the next message recreates the queue.
-    pub(super) fn expire(&mut self, context: &mut LiteContext<'_>, mut expired: Vec<ExpiredQueue>) {
+    pub(super) fn journal_expired_queues(&mut self, context: &mut LiteContext<'_>, mut expired: Vec<ExpiredQueue>) {
         let turn = context.turn;
         self.sweeps.is_running = false;
-        if expired.len() == EXPIRED_MAX {
-            self.sweeps.next = self.sweeps.next.min(turn.time.steady.plus(BACKLOG_PAUSE_MILLIS));
+        if expired.len() == EXPIRED_PER_SWEEP_MAX {
+            self.sweeps.next_due = self.sweeps.next_due.min(turn.time.steady.plus(BACKLOG_PAUSE_MILLIS));
         }
-        expired.retain(|ExpiredQueue { queue, serial, end }| {
+        expired.retain(|ExpiredQueue { queue, serial, max_offset: end }| {
             turn.view.lite_serial(queue) == Some(*serial) && turn.view.next_queue_offset(queue, LITE_QUEUE) == *end
         });
         if !expired.is_empty() {
             tracing::info!(broker = %turn.identity, count = expired.len(), "lite topics have expired");
-            let lines = expired.iter().map(|old| LiteDeletion::Expired { queue: &old.queue, end: old.end }.to_string());
+            let lines =
+                expired.iter().map(|old| LiteDeletion::Expired { queue: &old.queue, end: old.max_offset }.to_string());
             journal::write(context, LITE_DELETIONS, lines);
         }
     }

@@ -19,15 +19,15 @@ const CLOCK_LEAD_MILLIS_MAX: i64 = 1_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PopClock {
     time: Millis,
-    is_in_use: bool,
+    has_issued_time: bool,
 }
 
 impl PopClock {
-    pub(super) fn read(&mut self, now: Millis) -> Millis {
+    pub(super) fn issue(&mut self, now: Millis) -> Millis {
         if !(0..=CLOCK_LEAD_MILLIS_MAX).contains(&self.time.since(now)) {
             self.time = now;
         }
-        self.is_in_use = true;
+        self.has_issued_time = true;
         self.time
     }
 
@@ -36,12 +36,12 @@ impl PopClock {
         if self.time == newest {
             self.tick();
         }
-        self.read(now).max(newest)
+        self.issue(now).max(newest)
     }
 
     /// Advances the clock when a delivery ends, so that later handles differ from all earlier ones.
     pub(super) fn tick(&mut self) {
-        if std::mem::take(&mut self.is_in_use) {
+        if std::mem::take(&mut self.has_issued_time) {
             self.time = self.time.plus(1);
         }
     }

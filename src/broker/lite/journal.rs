@@ -61,12 +61,12 @@ pub(super) struct Journal {
     /// The end of the commit log when this broker began to serve.
     inherited_end: PhysicalOffset,
     /// The offset of the next deletion record, or `None` until the first read completes.
-    next: Option<QueueOffset>,
+    next_deletion_offset: Option<QueueOffset>,
 }
 
 impl Journal {
     pub(super) fn begin(view: &View, now: Moment) -> Journal {
-        Journal { replay: ReplayState::Due(now), inherited_end: view.log_range().1, next: None }
+        Journal { replay: ReplayState::Due(now), inherited_end: view.log_range().1, next_deletion_offset: None }
     }
 
     /// Returns whether offsets and evictions reflect all dispatched journal records.
@@ -92,7 +92,7 @@ impl Journal {
 }
 
 /// Returns whether a journal queue has records that are written but not dispatched yet.
-pub(super) fn is_pending(view: &View, queue: QueueId) -> bool {
+pub(super) fn has_undispatched_records(view: &View, queue: QueueId) -> bool {
     view.next_queue_offset(LITE_JOURNAL, queue) > view.queue_range(LITE_JOURNAL, queue).max
 }
 
@@ -119,7 +119,7 @@ pub(super) fn write(context: &mut LiteContext<'_>, queue: QueueId, lines: impl I
 
 #[derive(Debug)]
 struct JournalScan {
-    term: u64,
+    generation: u64,
     from: QueueOffset,
     with_evictions: bool,
 }
@@ -128,8 +128,8 @@ struct JournalScan {
 #[derive(Debug, Default)]
 pub(super) struct ReplayBatch {
     next: QueueOffset,
-    queues: Queues,
-    parents: BTreeSet<String>,
+    deleted_queues: Queues,
+    deleted_parents: BTreeSet<String>,
     evictions: Option<Evictions>,
 }
 
@@ -143,18 +143,18 @@ impl Scan for JournalScan {
             for deletion in LiteDeletion::parse_all(record.body) {
                 match deletion {
                     LiteDeletion::Expired { queue, .. } if survived_deletion(view, queue, record.physical_offset)? => {}
-                    LiteDeletion::Expired { queue, .. } => drop(batch.queues.insert(queue.into())),
-                    LiteDeletion::Parent(topic) => drop(batch.parents.insert(topic.to_owned())),
+                    LiteDeletion::Expired { queue, .. } => drop(batch.deleted_queues.insert(queue.into())),
+                    LiteDeletion::Parent(topic) => drop(batch.deleted_parents.insert(topic.to_owned())),
                 }
             }
             Ok(())
         })?;
         let evictions = self.with_evictions.then(|| read_evictions(view)).transpose()?;
-        Ok(ReadOutcome::Replayed(self.term, Ok(ReplayBatch { next, evictions, ..batch })).into())
+        Ok(ReadOutcome::Replayed(self.generation, Ok(ReplayBatch { next, evictions, ..batch })).into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        ReadOutcome::Replayed(self.term, Err(reason)).into()
+        ReadOutcome::Replayed(self.generation, Err(reason)).into()
     }
 }
 
@@ -197,20 +197,21 @@ fn read_evictions(view: &View) -> Result<Evictions, ReadError> {
 
 impl Lite {
     /// Starts the next read, if there is something to replay.
-    pub(super) fn replay(&mut self, context: &mut LiteContext<'_>) {
+    pub(super) fn continue_replay(&mut self, context: &mut LiteContext<'_>) {
         let (journal, view) = (&mut self.journal, &context.turn.view);
         if journal.next_deadline().is_none_or(|at| context.turn.time.steady < at) {
             return;
         }
         if !journal.has_dispatched_inherited(view)
-            && (is_pending(view, LITE_DELETIONS) || is_pending(view, LITE_EVICTIONS))
+            && (has_undispatched_records(view, LITE_DELETIONS) || has_undispatched_records(view, LITE_EVICTIONS))
         {
             journal.replay = ReplayState::Waiting;
             return;
         }
         let end = view.queue_range(LITE_JOURNAL, LITE_DELETIONS).max;
-        let from = journal.next.unwrap_or_else(|| context.offsets.lite_deletions());
-        let with_evictions = journal.next.is_none() && view.queue_range(LITE_JOURNAL, LITE_EVICTIONS).max.0 > 0;
+        let from = journal.next_deletion_offset.unwrap_or_else(|| context.offsets.lite_deletions());
+        let with_evictions =
+            journal.next_deletion_offset.is_none() && view.queue_range(LITE_JOURNAL, LITE_EVICTIONS).max.0 > 0;
         if from > end {
             // The saved offset is beyond the end of the journal, whose tail was lost. Move it back, because new records
             // will reuse those queue offsets.
@@ -219,19 +220,19 @@ impl Lite {
         if from < end || with_evictions {
             journal.replay = ReplayState::Reading;
             context.effects.push(LiteEffect::Scan(Arc::new(JournalScan {
-                term: self.term,
+                generation: self.generation,
                 from: from.min(end),
                 with_evictions,
             })));
         } else {
-            (journal.replay, journal.next) = (ReplayState::Done, Some(end));
+            (journal.replay, journal.next_deletion_offset) = (ReplayState::Done, Some(end));
         }
     }
 
     /// Applies the result of a journal read, or schedules a retry if the read failed.
     pub(super) fn on_replay_batch(&mut self, context: &mut LiteContext<'_>, batch: Result<ReplayBatch, String>) {
         let now = context.turn.time;
-        let ReplayBatch { next, queues, parents, evictions } = match batch {
+        let ReplayBatch { next, deleted_queues: queues, deleted_parents: parents, evictions } = match batch {
             Ok(batch) => batch,
             Err(reason) => {
                 tracing::error!(broker = %context.turn.identity, reason, "the journal of lite topics cannot be read; their consumers wait until a retry succeeds");
@@ -253,6 +254,6 @@ impl Lite {
         if let Some(evictions) = evictions {
             self.evictions = evictions;
         }
-        (self.journal.replay, self.journal.next) = (ReplayState::Due(now.steady), Some(next));
+        (self.journal.replay, self.journal.next_deletion_offset) = (ReplayState::Due(now.steady), Some(next));
     }
 }

@@ -61,14 +61,14 @@ pub struct Lite {
     /// Whether the broker delivers messages, as the master or as an acting master.
     is_serving: bool,
     /// Incremented whenever `is_serving` changes, so that results of earlier reads can be ignored.
-    term: u64,
+    generation: u64,
     journal: journal::Journal,
     subscriptions: subscriptions::Subscriptions,
     /// Subscription requests that wait for the journal replay. Admission control limits their number.
-    deferred: Vec<subscription_ctl::SubscriptionRequest>,
+    deferred_subscriptions: Vec<subscription_ctl::SubscriptionRequest>,
     evictions: evictions::Evictions,
     leases: inflight::Leases,
-    inherited: ack::InheritedHandles,
+    inherited_handles: ack::InheritedHandles,
     polls: pop::SuspendedPolls,
     /// The number of running queue listings for wildcard groups.
     running_listings: usize,
@@ -98,17 +98,17 @@ impl Lite {
 
     /// Discards the in-memory state and increments `generation`. Called when the broker starts or stops serving
     /// consumers.
-    fn begin_term(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
+    fn begin_generation(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
         self.release_requests(context, None);
         let mut clock = self.leases.clock;
         clock.tick();
-        *self = Lite { term: self.term + 1, is_serving, ..Lite::default() };
+        *self = Lite { generation: self.generation + 1, is_serving, ..Lite::default() };
         self.leases.clock = clock;
         if is_serving {
             let now = context.turn.time;
             self.journal = journal::Journal::begin(&context.turn.view, now.steady);
-            self.inherited = ack::InheritedHandles::issued_before(self.leases.clock.read(now.wall));
-            self.replay(context);
+            self.inherited_handles = ack::InheritedHandles::issued_before(self.leases.clock.issue(now.wall));
+            self.continue_replay(context);
         }
     }
 
@@ -116,7 +116,7 @@ impl Lite {
     fn release_requests(&mut self, context: &mut LiteContext<'_>, connection: Option<ConnectionId>) {
         let is_selected = |candidate: ConnectionId| connection.is_none_or(|closed| closed == candidate);
         self.polls.release(context, |_, poll| is_selected(poll.connection));
-        for request in self.deferred.extract_if(.., |request| is_selected(request.connection)) {
+        for request in self.deferred_subscriptions.extract_if(.., |request| is_selected(request.connection)) {
             context.effects.push(LiteEffect::Reply {
                 to: request.request_id,
                 response: not_serving_error(context.turn).to_response(),
@@ -204,7 +204,7 @@ pub enum LiteEffect {
     /// Find the offsets of a time in the queues of the parent topic, to finish an offset reset.
     FindOffsets(Box<OffsetSearch>),
     /// Send a one-way request to a client.
-    Push {
+    NotifyClient {
         /// The client's connection.
         to: ConnectionId,
         /// The request.

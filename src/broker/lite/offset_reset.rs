@@ -76,7 +76,7 @@ impl Scan for ResetScan {
 impl Lite {
     /// Moves a group's offset as a subscription's offset option requests. The offset for a timestamp must already be in
     /// `resolved`.
-    pub(super) fn seek(
+    pub(super) fn apply_offset_option(
         &mut self,
         context: &mut LiteContext<'_>,
         pair: TopicGroup,
@@ -96,7 +96,7 @@ impl Lite {
             }
         };
         if let Some(target) = target {
-            self.move_to(context, &pair, target);
+            self.move_offset_to(context, &pair, target);
         }
     }
 
@@ -110,13 +110,13 @@ impl Lite {
     ) -> Result<(), Error> {
         context.catalogue.group(&search.group)?;
         let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&search.group) };
-        let new = resolved.keys().filter(|queue| !context.offsets.contains(&pair(queue))).count();
-        if new > 0 && context.offsets.pair_count() + new > PAIRS_MAX {
+        let new_pairs = resolved.keys().filter(|queue| !context.offsets.contains(&pair(queue))).count();
+        if new_pairs > 0 && context.offsets.pair_count() + new_pairs > PAIRS_MAX {
             return Err(Error::TableFull { what: "consumer offsets", limit: PAIRS_MAX });
         }
         for (queue, target) in &resolved {
             if let Some(offset) = target.offset_if_current(context, queue) {
-                self.move_to(context, &pair(queue), offset);
+                self.move_offset_to(context, &pair(queue), offset);
             }
         }
         context.effects.push(LiteEffect::FindOffsets(Box::new(search)));
@@ -138,13 +138,13 @@ impl Lite {
             context.offsets.topics_of(from).filter(|queue| is_selected(queue)).cloned().collect();
         for topic in queues {
             if let Some(offset) = context.offsets.get(&topic, from, LITE_QUEUE) {
-                self.move_to(context, &TopicGroup { topic, group: Arc::clone(to) }, offset);
+                self.move_offset_to(context, &TopicGroup { topic, group: Arc::clone(to) }, offset);
             }
         }
     }
 
     /// Sets a group's offset and invalidates its in-flight messages, even if the offset does not change.
-    fn move_to(&mut self, context: &mut LiteContext<'_>, pair: &TopicGroup, target: QueueOffset) {
+    fn move_offset_to(&mut self, context: &mut LiteContext<'_>, pair: &TopicGroup, target: QueueOffset) {
         let range = context.turn.view.queue_range(&pair.topic, LITE_QUEUE);
         // An offset for a queue that never had a message would never be cleaned up.
         if range.max.0 == 0 {
@@ -153,7 +153,7 @@ impl Lite {
         let target = target.clamp(range.min, range.max);
         context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, target);
         self.leases.revoke(pair);
-        self.inherited.on_offset_reset(&pair.group);
+        self.inherited_handles.on_offset_reset(&pair.group);
         if target < range.max {
             self.subscriptions.mark_ready(&pair.topic, Some(&pair.group));
         }

@@ -47,13 +47,13 @@ pub(super) struct LitePoll {
 }
 
 impl LitePoll {
-    pub(super) fn response(&self, code: i32, pop_time: Millis, counts: Option<&str>) -> Command {
+    pub(super) fn response(&self, code: i32, pop_time: Millis, reconsume_counts: Option<&str>) -> Command {
         let mut response = Command { code, ..Command::default() };
         PopLiteResponse {
             pop_time,
             invisible_time: self.invisible_millis,
             revive_qid: ORDERED_REVIVE_QUEUE,
-            order_count_info: counts,
+            order_count_info: reconsume_counts,
         }
         .encode(&mut response.ext);
         response
@@ -78,7 +78,7 @@ impl SuspendedPolls {
     }
 
     /// Removes and returns a consumer's newest poll. A client that polls again may have abandoned its older polls.
-    fn take(&mut self, consumer: &LiteConsumer) -> Option<LitePoll> {
+    fn take_newest(&mut self, consumer: &LiteConsumer) -> Option<LitePoll> {
         let keys = self.waiting.range((consumer.clone(), None)..).map(|(key, _)| key);
         let key = keys.take_while(|key| key.0 == *consumer).last()?.clone();
         let poll = self.waiting.remove(&key)?;
@@ -156,11 +156,13 @@ impl Scan for LeasedRead {
 impl Lite {
     /// Registers a new poll. If it has the same `attemptId` as the client's last poll, that poll's response was lost,
     /// and its messages are delivered again.
-    pub(super) fn poll(&mut self, context: &mut LiteContext<'_>, consumer: LiteConsumer, poll: LitePoll) {
+    pub(super) fn register_poll(&mut self, context: &mut LiteContext<'_>, consumer: LiteConsumer, poll: LitePoll) {
         let now = context.turn.time;
         if let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer) {
             (subscriber.connection, subscriber.last_contact) = (poll.connection, now);
-            if let Some(lost) = subscriber.attempt.take_if(|last| Some(&last.id) == poll.attempt_id.as_ref()) {
+            if let Some(lost) =
+                subscriber.last_attempt.take_if(|last| Some(&last.attempt_id) == poll.attempt_id.as_ref())
+            {
                 for pair in &lost.pairs {
                     self.change_lease(context, pair, Some(lost.poll_id), |lease| lease.suspend(now.steady));
                 }
@@ -178,14 +180,14 @@ impl Lite {
         }
         while let Some(wildcard) = self.subscriptions.wildcards_to_list.pop_first() {
             self.running_listings += 1;
-            context.effects.push(LiteEffect::Scan(Arc::new(WildcardListing { term: self.term, wildcard })));
+            context.effects.push(LiteEffect::Scan(Arc::new(WildcardListing { generation: self.generation, wildcard })));
         }
         let examined_limit = self.examined_queues + EXAMINED_PER_TURN_MAX;
         while self.journal.is_replayed()
             && self.examined_queues < examined_limit
             && let Some(consumer) = self.subscriptions.woken_consumers.pop_first()
         {
-            while let Some(poll) = self.polls.take(&consumer) {
+            while let Some(poll) = self.polls.take_newest(&consumer) {
                 let leased_read = self.lease_messages(context, consumer.clone(), poll, examined_limit);
                 if leased_read.queues.is_empty() {
                     self.polls.insert(&consumer, leased_read.poll);
@@ -215,13 +217,13 @@ impl Lite {
         examined_limit: usize,
     ) -> LeasedRead {
         let (now, mut capacity, mut queues) = (context.turn.time, poll.messages_max, Vec::new());
-        let pop_time = self.leases.clock.read(now.wall);
+        let pop_time = self.leases.clock.issue(now.wall);
         let Some(ready_queues) = self.subscriptions.ready_queues_for(&consumer, &poll.topic) else {
             return LeasedRead { consumer, poll, queues };
         };
         while capacity > 0
             && self.examined_queues < examined_limit
-            && let Some(topic) = ready_queues.take()
+            && let Some(topic) = ready_queues.take_next()
         {
             self.examined_queues += 1;
             let pair = TopicGroup { topic, group: Arc::clone(&consumer.group) };
@@ -261,8 +263,8 @@ impl Lite {
         if let Some(id) = poll.attempt_id.clone().filter(|_| !queues.is_empty())
             && let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer)
         {
-            subscriber.attempt = Some(PollAttempt {
-                id,
+            subscriber.last_attempt = Some(PollAttempt {
+                attempt_id: id,
                 poll_id: poll.request_id,
                 pairs: queues.iter().map(|(pair, ..)| pair.clone()).collect(),
             });
@@ -293,8 +295,8 @@ impl Lite {
                 return context.effects.push(LiteEffect::Reply { to: poll.request_id, response });
             }
         };
-        let pop_time = self.leases.clock.read(now.wall);
-        let (mut body, mut counts) = (Vec::new(), Vec::new());
+        let pop_time = self.leases.clock.issue(now.wall);
+        let (mut body, mut reconsume_counts) = (Vec::new(), Vec::new());
         for ((pair, ..), run) in queues.iter().zip(runs) {
             self.change_lease(context, pair, Some(poll.request_id), |lease| {
                 lease.end = lease.end.min(run.next);
@@ -305,18 +307,26 @@ impl Lite {
                     let entry = run.entries.iter().find(|entry| entry.offset == held.offset);
                     let Some(record) = entry.and_then(|entry| entry.record.as_ref()) else { return false };
                     body.extend_from_slice(record);
-                    counts.push(held.deliveries.saturating_sub(1).to_string());
+                    reconsume_counts.push(held.deliveries.saturating_sub(1).to_string());
                     true
                 });
             });
         }
-        if counts.is_empty() {
+        if reconsume_counts.is_empty() {
             return respond_empty(context, &poll);
         }
-        context.stats.record_delivery(now.steady, &poll.topic, &consumer.group, counts.len() as u64, body.len() as u64);
-        context.stats.delivered.add(now.steady, counts.len() as u64);
-        let response =
-            Command { body: body.into(), ..poll.response(response::SUCCESS, pop_time, Some(&counts.join(";"))) };
+        context.stats.record_delivery(
+            now.steady,
+            &poll.topic,
+            &consumer.group,
+            reconsume_counts.len() as u64,
+            body.len() as u64,
+        );
+        context.stats.delivered.add(now.steady, reconsume_counts.len() as u64);
+        let response = Command {
+            body: body.into(),
+            ..poll.response(response::SUCCESS, pop_time, Some(&reconsume_counts.join(";")))
+        };
         context.effects.push(LiteEffect::Reply { to: poll.request_id, response });
     }
 

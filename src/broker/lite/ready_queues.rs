@@ -16,7 +16,7 @@ use crate::store::{ReadError, ReadMode, View};
 pub(super) struct ReadyQueues {
     queues: Queues,
     /// The queue that was taken last, so that queues are taken round-robin.
-    last: Option<Arc<str>>,
+    last_taken: Option<Arc<str>>,
     /// Queues that could not be served and are put off until the next housekeeping.
     deferred: Queues,
 }
@@ -36,11 +36,11 @@ impl ReadyQueues {
         self.queues.extend(queues);
     }
 
-    pub(super) fn take(&mut self) -> Option<Arc<str>> {
-        let later = (self.last.as_deref().map_or(Unbounded, Excluded), Unbounded);
+    pub(super) fn take_next(&mut self) -> Option<Arc<str>> {
+        let later = (self.last_taken.as_deref().map_or(Unbounded, Excluded), Unbounded);
         let queue = Arc::clone(self.queues.range::<str, _>(later).next().or_else(|| self.queues.first())?);
         self.queues.remove(&queue);
-        self.last = Some(Arc::clone(&queue));
+        self.last_taken = Some(Arc::clone(&queue));
         Some(queue)
     }
 
@@ -54,7 +54,7 @@ impl ReadyQueues {
     }
 
     /// Makes the deferred queues ready again, and returns whether there were any.
-    pub(super) fn resume(&mut self) -> bool {
+    pub(super) fn restore_deferred(&mut self) -> bool {
         let deferred = std::mem::take(&mut self.deferred);
         let has_any = !deferred.is_empty();
         self.add_all(deferred);
@@ -67,7 +67,7 @@ impl ReadyQueues {
 /// change can be ignored.
 #[derive(Debug)]
 pub(super) struct WildcardListing {
-    pub(super) term: u64,
+    pub(super) generation: u64,
     pub(super) wildcard: TopicGroup,
 }
 
@@ -77,12 +77,12 @@ impl Scan for WildcardListing {
             return Err(ReadError::WouldBlock);
         }
         let queues = view.lite_queues(lite::parent_of_prefix(&self.wildcard.topic)).into_iter().collect();
-        Ok(ReadOutcome::Listed(self.term, self.wildcard.clone(), queues).into())
+        Ok(ReadOutcome::Listed(self.generation, self.wildcard.clone(), queues).into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
         tracing::error!(reason, group = %self.wildcard.group, "cannot list lite topics for a wildcard group; run mqadmin triggerLiteDispatch to deliver their older \
              messages");
-        ReadOutcome::Listed(self.term, self.wildcard.clone(), Queues::new()).into()
+        ReadOutcome::Listed(self.generation, self.wildcard.clone(), Queues::new()).into()
     }
 }

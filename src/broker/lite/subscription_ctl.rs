@@ -73,18 +73,18 @@ impl Lite {
     /// Applies a subscription request and responds to it, once the journal is replayed and the start offsets are known.
     pub(super) fn subscribe(&mut self, context: &mut LiteContext<'_>, request: SubscriptionRequest) {
         if !self.journal.is_replayed() {
-            return self.deferred.push(request);
+            return self.deferred_subscriptions.push(request);
         }
         if request.start_offsets.is_empty() && request.changes.iter().any(|change| start_time(change).is_some()) {
             return context.effects.push(LiteEffect::Scan(Arc::new(request)));
         }
-        let none = ResolvedOffsets::new();
+        let no_offsets = ResolvedOffsets::new();
         let outcome = request.changes.iter().enumerate().try_for_each(|(index, change)| {
             self.change_subscription(
                 context,
                 request.connection,
                 change,
-                request.start_offsets.get(index).unwrap_or(&none),
+                request.start_offsets.get(index).unwrap_or(&no_offsets),
             )
         });
         journal::write(context, LITE_EVICTIONS, self.evictions.take_pending_lines());
@@ -115,7 +115,7 @@ impl Lite {
             for queue in &queues {
                 self.evictions.clear(&consumer, queue);
                 if self.subscriptions.remove(&consumer, queue) && group.resets_offset_on_unsubscribe() {
-                    self.seek(context, pair(queue), RESET_TO_FIRST, start_offsets);
+                    self.apply_offset_option(context, pair(queue), RESET_TO_FIRST, start_offsets);
                 }
             }
             return Ok(());
@@ -134,26 +134,27 @@ impl Lite {
                 self.subscriptions.remove(&consumer, queue);
             }
             self.evictions.clear_client(&consumer, |queue| queues.contains(queue));
-            queues.retain(|queue| !self.subscriptions.has(&consumer, queue));
+            queues.retain(|queue| !self.subscriptions.is_subscribed(&consumer, queue));
             if group.is_exclusive() {
                 queues.retain(|queue| self.admit_from_list(context, connection, &consumer, queue));
             }
         }
-        let new = queues.iter().filter(|queue| !self.subscriptions.has(&consumer, queue)).count();
+        let new_subscriptions =
+            queues.iter().filter(|queue| !self.subscriptions.is_subscribed(&consumer, queue)).count();
         let limit = context.turn.config.lite.subscriptions_max;
-        if new > 0 && self.subscriptions.len() + new > limit {
+        if new_subscriptions > 0 && self.subscriptions.len() + new_subscriptions > limit {
             return Err(Error::LiteSubscriptionsFull { limit });
         }
         for queue in &queues {
             self.evictions.clear(&consumer, queue);
             if group.is_exclusive() && !group.is_wildcard() && self.evict_others(context, &consumer, queue) {
                 match group.has_attribute_value("lite.sub.reset.offset.exclusive", "true") {
-                    true => self.seek(context, pair(queue), RESET_TO_FIRST, start_offsets),
+                    true => self.apply_offset_option(context, pair(queue), RESET_TO_FIRST, start_offsets),
                     false => self.leases.revoke_unless_held_by(&pair(queue), &consumer.client),
                 }
             }
             if let Some(option) = change.offset_option.filter(|_| origin == SubscriptionOrigin::PartialAdd) {
-                self.seek(context, pair(queue), option, start_offsets);
+                self.apply_offset_option(context, pair(queue), option, start_offsets);
             }
             self.subscriptions.add(&consumer, queue, origin, (connection, context.turn.time));
         }
@@ -203,7 +204,7 @@ fn eviction_notice(to: ConnectionId, consumer: &LiteConsumer, queue: &str) -> Op
     let mut command = Command { code: request::NOTIFY_UNSUBSCRIBE_LITE, ..Command::default() };
     UnsubscribeLite { lite_topic, consumer_group: &consumer.group, client_id: &consumer.client }
         .encode(&mut command.ext);
-    Some(LiteEffect::Push { to, command })
+    Some(LiteEffect::NotifyClient { to, command })
 }
 
 fn requested_queues(group: &LiteGroup<'_>, change: &LiteSubscription) -> Result<Queues, Error> {

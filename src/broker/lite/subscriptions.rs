@@ -33,13 +33,13 @@ pub(super) struct Subscriber {
     /// The subscribed queues, or a wildcard.
     pub(super) queues: Queues,
     ready_queues: ReadyQueues,
-    pub(super) attempt: Option<PollAttempt>,
+    pub(super) last_attempt: Option<PollAttempt>,
 }
 
 /// A client's last poll that received messages, and the queues that they came from. A client repeats the `attempt_id`
 /// if it did not receive the response.
 pub(super) struct PollAttempt {
-    pub(super) id: String,
+    pub(super) attempt_id: String,
     pub(super) poll_id: RequestId,
     pub(super) pairs: Vec<TopicGroup>,
 }
@@ -79,7 +79,7 @@ impl Subscriptions {
         self.by_queue.len()
     }
 
-    pub(super) fn has(&self, consumer: &LiteConsumer, queue: &str) -> bool {
+    pub(super) fn is_subscribed(&self, consumer: &LiteConsumer, queue: &str) -> bool {
         self.subscribers.get(consumer).is_some_and(|subscriber| subscriber.queues.contains(queue))
     }
 
@@ -133,7 +133,7 @@ impl Subscriptions {
             last_contact,
             queues: Queues::new(),
             ready_queues: ReadyQueues::default(),
-            attempt: None,
+            last_attempt: None,
         };
         let subscriber = self.subscribers.entry(consumer.clone()).or_insert_with(new);
         subscriber.queues.insert(Arc::clone(queue));
@@ -228,12 +228,12 @@ impl Subscriptions {
             self.remove_all(&consumer);
         }
         for (consumer, subscriber) in &mut self.subscribers {
-            if subscriber.ready_queues.resume() {
+            if subscriber.ready_queues.restore_deferred() {
                 self.woken_consumers.insert(consumer.clone());
             }
         }
         for (wildcard, mut ready_queues) in std::mem::take(&mut self.wildcards) {
-            if ready_queues.resume() {
+            if ready_queues.restore_deferred() {
                 self.wake_consumers(&wildcard);
             }
             if !self.direct_subscribers(&wildcard.topic, Some(&wildcard.group)).is_empty() {

@@ -71,7 +71,7 @@ const GROUP_ATTRIBUTES: &[AttributeSpec] = &[
 ///
 /// # Errors
 /// A part lacks its sign or value, or a name occurs twice.
-pub fn parse(text: &str) -> Result<Attributes, Error> {
+pub fn parse_changes(text: &str) -> Result<Attributes, Error> {
     let mut changes = Attributes::new();
     for part in text.split(',').filter(|_| !text.is_empty()) {
         let (name, value) = match part.split_once('=') {
@@ -90,7 +90,7 @@ pub fn parse(text: &str) -> Result<Attributes, Error> {
 ///
 /// # Errors
 /// An attribute is unknown, its value is invalid, or it does not allow the change.
-pub fn alter(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+pub fn alter_topic(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     apply(TOPIC_ATTRIBUTES, current, changes)
 }
 
@@ -102,28 +102,28 @@ pub(super) fn alter_group(current: Option<&Attributes>, changes: &Attributes) ->
 fn apply(specs: &[AttributeSpec], current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     let mut altered = current.cloned().unwrap_or_default();
     for (signed_name, value) in changes {
-        let (add, name) = match (signed_name.strip_prefix('+'), signed_name.strip_prefix('-')) {
+        let (is_addition, name) = match (signed_name.strip_prefix('+'), signed_name.strip_prefix('-')) {
             (Some(name), _) => (true, name),
             (None, Some(name)) => (false, name),
             // A configuration that was read from a broker and sent back has no signs. Accept its unchanged entries.
             (None, None) if altered.get(signed_name) == Some(value) => continue,
             (None, None) => return Err(failed(format!("wrong format key: {signed_name}, expected a sign before it"))),
         };
-        if changes.contains_key(&format!("{}{name}", if add { '-' } else { '+' })) {
+        if changes.contains_key(&format!("{}{name}", if is_addition { '-' } else { '+' })) {
             return Err(failed(format!("alter duplication key. key: {name}")));
         }
         let spec = specs.iter().find(|spec| spec.name == name);
         let spec = spec.ok_or_else(|| failed(format!("unsupported key: {name}")))?;
-        if !add && current.is_none() {
+        if !is_addition && current.is_none() {
             return Err(failed(format!("only add attribute is supported while creating topic. key: {name}")));
         }
-        if !add && !altered.contains_key(name) {
+        if !is_addition && !altered.contains_key(name) {
             return Err(failed(format!("attempt to delete a nonexistent key: {name}")));
         }
         if current.is_some() && !spec.changeable {
             return Err(failed(format!("attempt to update an unchangeable attribute. key: {name}")));
         }
-        if add {
+        if is_addition {
             check(spec, value)?;
             altered.insert(name.to_owned(), value.clone());
         } else {
@@ -169,7 +169,7 @@ mod tests {
             pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
         };
         let current = current.map(to_attributes);
-        let actual = parse(changes).and_then(|changes| alter(current.as_ref(), &changes));
+        let actual = parse_changes(changes).and_then(|changes| alter_topic(current.as_ref(), &changes));
         let actual = actual.map_err(|error| format!("{} {error}", error.code()));
         assert_eq!(actual, expected.map(to_attributes).map_err(str::to_owned), "{changes}");
     }

@@ -49,13 +49,13 @@ impl CreationHistogram {
 pub struct CreationLatency {
     /// Kind and start time of each request that has no response yet. Bounded by the number of requests in flight.
     in_flight: BTreeMap<RequestId, (CreationKind, Moment)>,
-    times: BTreeMap<(CreationKind, bool), CreationHistogram>,
+    histograms: BTreeMap<(CreationKind, bool), CreationHistogram>,
 }
 
 impl CreationLatency {
     /// Starts timing a request.
-    pub fn on_request(&mut self, now: Moment, request_id: RequestId, creation: CreationKind) {
-        self.in_flight.insert(request_id, (creation, now));
+    pub fn on_request(&mut self, now: Moment, request_id: RequestId, kind: CreationKind) {
+        self.in_flight.insert(request_id, (kind, now));
     }
 
     /// Records the latency of each timed request that has a response in `responses`.
@@ -64,15 +64,15 @@ impl CreationLatency {
             return;
         }
         for (request_id, response) in responses {
-            if let Some((creation, started_at)) = self.in_flight.remove(request_id) {
-                let times = self.times.entry((creation, response.code == response::SUCCESS)).or_default();
-                times.add(now.since(started_at).max(0).unsigned_abs());
+            if let Some((kind, started_at)) = self.in_flight.remove(request_id) {
+                let histogram = self.histograms.entry((kind, response.code == response::SUCCESS)).or_default();
+                histogram.add(now.since(started_at).max(0).unsigned_abs());
             }
         }
     }
 
     /// Returns each histogram with its kind of request and whether those requests succeeded.
-    pub fn times(&self) -> impl Iterator<Item = (CreationKind, bool, CreationHistogram)> {
-        self.times.iter().map(|((creation, succeeded), times)| (*creation, *succeeded, *times))
+    pub fn histograms(&self) -> impl Iterator<Item = (CreationKind, bool, CreationHistogram)> {
+        self.histograms.iter().map(|((kind, succeeded), times)| (*kind, *succeeded, *times))
     }
 }

@@ -21,7 +21,7 @@ pub struct PendingTombstones {
 
 impl PendingTombstones {
     /// Registers a tombstone that is about to be appended, and drops the entries that have been dispatched.
-    pub fn begin(&mut self, turn: &Turn, topic: Arc<str>) {
+    pub fn on_append_started(&mut self, turn: &Turn, topic: Arc<str>) {
         self.ends.retain(|_, end| end.is_none_or(|end| turn.view.dispatched() < end));
         self.ends.insert(topic, None);
     }

@@ -239,7 +239,7 @@ impl Groups {
     }
 
     /// Forbids a group to read a topic, or allows it again.
-    pub fn forbid_reading(&mut self, now: Millis, group: &str, topic: &str, forbidden: bool) {
+    pub fn set_reading_forbidden(&mut self, now: Millis, group: &str, topic: &str, forbidden: bool) {
         let is_unchanged = self.is_reading_forbidden(group, topic) == forbidden;
         if is_unchanged && !self.versioning.undo_log.is_enabled() {
             return;

@@ -42,12 +42,16 @@ impl Catalogue {
         turn: &Turn,
         name: &str,
     ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
-        self.find_group(turn, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
+        self.find_or_create_group(turn, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 
     /// Returns a group, creating it if automatic creation is allowed. A slave, or a DLedger leader with too many
     /// uncommitted metadata changes, returns the default settings without storing them.
-    pub fn find_group(&mut self, turn: &Turn, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
+    pub fn find_or_create_group(
+        &mut self,
+        turn: &Turn,
+        name: &str,
+    ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         let auto_create = turn.config.topics.auto_create_group;
         match turn.is_slave() || self.uncommitted.is_full() {
             true => self.groups.find_or_default(name, auto_create),
@@ -59,7 +63,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// The topic is being deleted, or the topic table is full.
-    pub fn dead_letter_topic(&mut self, turn: &Turn, group: &str) -> Result<Arc<str>, Error> {
+    pub fn ensure_dead_letter_topic(&mut self, turn: &Turn, group: &str) -> Result<Arc<str>, Error> {
         self.check_not_being_deleted(turn, &topic_name::dlq_topic(group))?;
         self.topics.get_or_create_dead_letter(turn.time.wall, group).map(|(name, _)| name).ok_or(TOPICS_FULL)
     }
@@ -86,6 +90,6 @@ impl Catalogue {
     /// Returns whether the topic is a system topic of the broker or its cluster (`TopicValidator.isSystemTopic`).
     #[must_use]
     pub fn is_system_topic(&self, topic: &str) -> bool {
-        topic_name::is_system(topic) || self.topics.system().iter().any(|system| **system == *topic)
+        topic_name::is_system(topic) || self.topics.system_topic_names().iter().any(|system| **system == *topic)
     }
 }

@@ -23,9 +23,9 @@ const RETRY_MILLIS: i64 = 1_000;
 pub struct Persistence {
     files: BTreeMap<ConfigFile, WriteState>,
     /// When the last write of the consumer offsets started.
-    pub offsets_saved_at: Moment,
+    pub offsets_write_started_at: Moment,
     /// When the last write of the delay level offsets started.
-    pub delays_saved_at: Moment,
+    pub delays_write_started_at: Moment,
     /// After a failed write, the earliest time for the next write.
     pub retry_at: Option<Moment>,
 }
@@ -45,17 +45,17 @@ impl Persistence {
     /// Creates the state with no write in progress.
     #[must_use]
     pub fn new(now: Moment) -> Persistence {
-        Persistence { offsets_saved_at: now, delays_saved_at: now, ..Persistence::default() }
+        Persistence { offsets_write_started_at: now, delays_write_started_at: now, ..Persistence::default() }
     }
 
     /// Makes changed consumer offsets due for writing now, without waiting for their flush interval.
-    pub fn save_offsets_now(&mut self, now: Moment, config: &Broker) {
-        self.offsets_saved_at = now.plus(-millis(config.consumer_offset_flush_interval));
+    pub fn make_offsets_due(&mut self, now: Moment, config: &Broker) {
+        self.offsets_write_started_at = now.plus(-millis(config.consumer_offset_flush_interval));
     }
 
     /// Holds a response until the file's next write is on disk.
-    pub fn respond_after_next_write(&mut self, file: ConfigFile, to: RequestId, response: Command) {
-        self.files.entry(file).or_default().waiting_for_next_write.push((to, response));
+    pub fn respond_after_next_write(&mut self, file: ConfigFile, request_id: RequestId, response: Command) {
+        self.files.entry(file).or_default().waiting_for_next_write.push((request_id, response));
     }
 
     /// Holds a response until all changes made to the file so far are on disk, or returns it if they already are.
@@ -67,7 +67,7 @@ impl Persistence {
         &mut self,
         file: ConfigFile,
         dirty: bool,
-        to: RequestId,
+        request_id: RequestId,
         response: Command,
     ) -> Option<Command> {
         let state = self.files.entry(file).or_default();
@@ -75,9 +75,9 @@ impl Persistence {
             return Some(response);
         }
         if dirty {
-            state.waiting_for_next_write.push((to, response));
+            state.waiting_for_next_write.push((request_id, response));
         } else if state.in_progress {
-            state.waiting.push((to, response));
+            state.waiting.push((request_id, response));
         } else {
             return Some(response);
         }
@@ -119,8 +119,10 @@ impl Persistence {
     /// Returns the next time at which a write is due: an offsets flush, a write that a request waits for, or a retry.
     #[must_use]
     pub fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
-        let offsets = offsets_dirty.then(|| self.offsets_saved_at.plus(millis(config.consumer_offset_flush_interval)));
-        let delays = delays_dirty.then(|| self.delays_saved_at.plus(millis(config.delay_offset_flush_interval)));
+        let offsets =
+            offsets_dirty.then(|| self.offsets_write_started_at.plus(millis(config.consumer_offset_flush_interval)));
+        let delays =
+            delays_dirty.then(|| self.delays_write_started_at.plus(millis(config.delay_offset_flush_interval)));
         let is_awaited =
             self.files.values().any(|state| !state.in_progress && !state.waiting_for_next_write.is_empty());
         let awaited = (is_awaited && self.retry_at.is_none()).then_some(Moment(0));
@@ -162,7 +164,7 @@ pub enum ConfigFile {
 
 impl ConfigFile {
     /// The files that every broker has, in the order in which they are loaded.
-    pub const ALL: [ConfigFile; 4] =
+    pub const ALWAYS_PRESENT: [ConfigFile; 4] =
         [ConfigFile::Topics, ConfigFile::Groups, ConfigFile::ConsumerOffsets, ConfigFile::DelayOffsets];
 
     /// The name under `storePathRootDir/config` (Java: `BrokerPathConfigHelper`).

@@ -154,7 +154,7 @@ pub trait Table {
 
     /// Reverts the newest uncommitted change, for example because its append failed or this broker stepped down.
     fn undo(&mut self, now: Millis) {
-        if let Some(change) = self.version_state_mut().undo_log.undo() {
+        if let Some(change) = self.version_state_mut().undo_log.pop_newest() {
             self.set(&change.name, change.before);
             self.mark_changed(now);
         }

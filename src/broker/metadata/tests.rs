@@ -15,7 +15,8 @@ use crate::broker::testing::messages::{
 };
 use crate::broker::testing::{TestBroker, command, send_fields};
 use crate::broker::transactions::tests::{
-    ACTING_MASTER_CONFIG, CHECK_INTERVAL, COMMIT, HalfReceipt, collect_checks, end, end_request, ids, prepare, resume,
+    ACTING_MASTER_CONFIG, CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, collect_checks, end, end_request, ids, prepare,
+    resume,
 };
 use crate::config::Role;
 use crate::protocol::codes::{request, response};
@@ -28,7 +29,7 @@ fn delete_topic_request() -> Command {
     command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "")
 }
 
-fn recreate(broker: &mut TestBroker) {
+fn recreate_topic(broker: &mut TestBroker) {
     let id = broker.send(delete_topic_request());
     assert_eq!(broker.take_response(id).unwrap().code, 0);
     broker.create_topic("t");
@@ -73,7 +74,7 @@ fn transaction_metrics_are_removed_with_their_topic() {
     let half = prepare(&mut broker, "a", &[]);
     assert_eq!(end(&mut broker, &half, COMMIT), 0);
     let commits = |broker: &mut TestBroker| -> Vec<u64> {
-        broker.snapshot().transactions.iter().map(|(_, counts)| counts.commits.iter().sum()).collect()
+        broker.snapshot().transactions.iter().map(|(_, counts)| counts.commit_latency_buckets.iter().sum()).collect()
     };
     assert_eq!(commits(&mut broker), [1]);
     let id = broker.send(delete_topic_request());
@@ -97,12 +98,12 @@ fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
     {
         let mut master = broker_with_topic("");
         let old = send_pending_messages(&mut master, "abc");
-        recreate(&mut master);
+        recreate_topic(&mut master);
         let new = send_pending_messages(&mut master, "xyz");
         let mut broker = successor(master);
         advance_seconds(&mut broker, 7);
         assert_eq!([end(&mut broker, &old, COMMIT), resume(&mut broker, old.physical)], [604, 604], "{name}");
-        assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL)), "z", "{name}");
+        assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "z", "{name}");
         assert_eq!([&old, &new].map(|half| end(&mut broker, half, COMMIT)), [604, 0], "{name}");
         assert_eq!(bodies(&broker, "t"), "xyz", "{name}");
         assert_eq!(broker.machine.core.transactions.counts()[0].1.open, 0, "{name}");
@@ -113,7 +114,7 @@ fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
 fn acting_master_forwards_no_messages_of_a_deleted_topic() {
     let mut master = broker_with_topic("");
     send_pending_messages(&mut master, "abc");
-    recreate(&mut master);
+    recreate_topic(&mut master);
     send_pending_messages(&mut master, "xyz");
     let mut slave = slave_of(&master);
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
@@ -134,7 +135,7 @@ fn acting_master_forwards_no_messages_of_a_deleted_topic() {
 fn retention_does_not_copy_a_deleted_message_past_its_tombstone() {
     let mut broker = broker_with_topic("transactionCheckInterval = 100000");
     for names in ["ab", "yz"] {
-        recreate(&mut broker);
+        recreate_topic(&mut broker);
         send(&mut broker, "t", &names[..1], &[(key::TIMER_DELAY_SEC, "95")]);
         prepare(&mut broker, &names[1..], &[]);
     }

@@ -30,7 +30,7 @@ const DEAD_LETTER_QUEUES: i32 = 1;
 pub struct Topics {
     /// A hash map, because every send looks up its topic and a tree of 10,000 topics would need 14 comparisons.
     table: HashMap<Arc<str>, Arc<TopicConfig>>,
-    system: Vec<Arc<str>>,
+    system_topic_names: Vec<Arc<str>>,
     versioning: VersionState<Arc<TopicConfig>>,
     is_registered: bool,
     /// Whether the version comes from the master, in which case local changes do not advance it.
@@ -69,7 +69,7 @@ impl Topics {
         }
         for topic in system_topics(config) {
             let name: Arc<str> = topic.topic_name.as_str().into();
-            topics.system.push(Arc::clone(&name));
+            topics.system_topic_names.push(Arc::clone(&name));
             // TBW102, the template for automatically created topics, follows the configuration. Every other topic stays
             // as it was stored.
             let follows_config = &*name == topic_name::AUTO_CREATE;
@@ -156,8 +156,8 @@ impl Topics {
 
     /// Returns the names of the system topics that the broker creates at startup.
     #[must_use]
-    pub fn system(&self) -> &[Arc<str>] {
-        &self.system
+    pub fn system_topic_names(&self) -> &[Arc<str>] {
+        &self.system_topic_names
     }
 
     /// The table's version.
@@ -260,7 +260,8 @@ impl Topics {
             return Vec::new();
         }
         let is_removed = |name: &Arc<str>| {
-            !topic_config_table.contains_key(&**name) && !self.system.iter().any(|system_topic| system_topic == name)
+            !topic_config_table.contains_key(&**name)
+                && !self.system_topic_names.iter().any(|system_topic| system_topic == name)
         };
         // In a DLedger group, the caller has already compared the tables' committed positions. The rest of the version
         // is local to each member and cannot be compared.
@@ -429,14 +430,14 @@ mod tests {
     }
 
     /// Asserts the queue count of topic `t` in memory and in the file, and the file's committed position.
-    fn check(topics: &Topics, present: Option<i32>, committed: Option<i32>, position: i64) {
+    fn check(topics: &Topics, queues_in_memory: Option<i32>, queues_in_file: Option<i32>, position: i64) {
         let file: TopicsFile = json::from_java(&topics.to_json()).unwrap();
         let actual = (
             topics.get("t").map(|(_, topic)| topic.write_queue_nums),
             file.topic_config_table.get("t").map(|topic| topic.write_queue_nums),
             file.data_version.state_version,
         );
-        assert_eq!(actual, (present, committed, position));
+        assert_eq!(actual, (queues_in_memory, queues_in_file, position));
     }
 
     #[test]

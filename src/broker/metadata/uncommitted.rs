@@ -83,8 +83,8 @@ impl UncommittedChanges {
     }
 
     /// Holds a response until the changes made by the current event are committed.
-    pub fn defer_response(&mut self, to: RequestId, response: Command) {
-        self.responses.push((to, response));
+    pub fn defer_response(&mut self, request_id: RequestId, response: Command) {
+        self.responses.push((request_id, response));
     }
 
     /// Records that a write of a table's file has started.

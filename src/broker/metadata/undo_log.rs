@@ -26,12 +26,12 @@ pub struct UndoLog<V> {
     is_enabled: bool,
     changes: VecDeque<EntryChange<V>>,
     /// Number of newest changes that `take_unwritten` has not returned yet.
-    unwritten: usize,
+    unwritten_count: usize,
 }
 
 impl<V> Default for UndoLog<V> {
     fn default() -> Self {
-        UndoLog { is_enabled: false, changes: VecDeque::new(), unwritten: 0 }
+        UndoLog { is_enabled: false, changes: VecDeque::new(), unwritten_count: 0 }
     }
 }
 
@@ -51,25 +51,25 @@ impl<V: Clone> UndoLog<V> {
     pub fn record(&mut self, change: EntryChange<V>) {
         if self.is_enabled {
             self.changes.push_back(change);
-            self.unwritten += 1;
+            self.unwritten_count += 1;
         }
     }
 
     /// Records a change whose record is already in the commit log.
     pub fn record_written(&mut self, change: EntryChange<V>) {
-        assert!(self.unwritten == 0, "changes must be recorded in commit log order");
+        assert!(self.unwritten_count == 0, "changes must be recorded in commit log order");
         self.changes.push_back(change);
     }
 
     /// Returns whether a change still has to be appended to the commit log.
     #[must_use]
     pub fn has_unwritten(&self) -> bool {
-        self.unwritten > 0
+        self.unwritten_count > 0
     }
 
     /// Returns the changes that still have to be appended, oldest first, and marks them as written.
     pub fn take_unwritten(&mut self) -> Vec<EntryChange<V>> {
-        let first = self.changes.len() - std::mem::take(&mut self.unwritten);
+        let first = self.changes.len() - std::mem::take(&mut self.unwritten_count);
         self.changes.iter().skip(first).cloned().collect()
     }
 
@@ -79,8 +79,8 @@ impl<V: Clone> UndoLog<V> {
     }
 
     /// Removes and returns the newest change, so that the caller can restore the previous entry.
-    pub fn undo(&mut self) -> Option<EntryChange<V>> {
-        self.unwritten = self.unwritten.saturating_sub(1);
+    pub fn pop_newest(&mut self) -> Option<EntryChange<V>> {
+        self.unwritten_count = self.unwritten_count.saturating_sub(1);
         self.changes.pop_back()
     }
 
@@ -119,9 +119,9 @@ mod tests {
         undo_log.commit_oldest();
         let newest_first: Vec<_> = undo_log.uncommitted().cloned().collect();
         assert_eq!(newest_first, [change("b", None, Some(3)), change("a", Some(1), Some(2))]);
-        assert_eq!(undo_log.undo(), Some(change("b", None, Some(3))));
+        assert_eq!(undo_log.pop_newest(), Some(change("b", None, Some(3))));
         assert!(!undo_log.has_unwritten());
-        assert_eq!(undo_log.undo(), Some(change("a", Some(1), Some(2))));
-        assert_eq!((undo_log.undo(), undo_log.is_fully_committed()), (None, true));
+        assert_eq!(undo_log.pop_newest(), Some(change("a", Some(1), Some(2))));
+        assert_eq!((undo_log.pop_newest(), undo_log.is_fully_committed()), (None, true));
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct MetricsCollector {
 struct LatestSnapshot {
     snapshot: Option<Arc<Snapshot>>,
     /// Number of finished collections, whether or not they succeeded.
-    collections: u64,
+    collection_count: u64,
 }
 
 /// The actor's response to the first request of a collection.
@@ -55,7 +55,7 @@ pub(crate) struct SnapshotStart {
     pub(crate) snapshot: Snapshot,
     pub(crate) cursor: SnapshotCursor,
     /// Number of topic-group pairs that have consumer offsets.
-    pub(crate) pairs: usize,
+    pub(crate) pair_count: usize,
     pub(crate) readers: Readers,
 }
 
@@ -69,7 +69,7 @@ impl Handle {
     /// is stalled or collecting takes too long.
     pub async fn metrics(&self, env: &Env) -> Option<Arc<Snapshot>> {
         let mut latest = self.collector.latest.subscribe();
-        let collections_before = latest.borrow().collections;
+        let collections_before = latest.borrow().collection_count;
         if let Ok(slots) = Arc::clone(&self.collector.slots).try_lock_owned() {
             let (handle, owner) = (self.clone(), self.identity().to_string().into());
             drop(env.tasks.spawn(TaskKind::Http, &owner, async move { handle.collect_and_publish(slots).await }));
@@ -81,7 +81,7 @@ impl Handle {
             }
             let waited = tokio::time::timeout(
                 COLLECT_TIMEOUT,
-                latest.wait_for(|latest| latest.collections > collections_before),
+                latest.wait_for(|latest| latest.collection_count > collections_before),
             )
             .await;
             if waited.is_ok() || !is_first {
@@ -97,7 +97,7 @@ impl Handle {
         self.collector.latest.send_modify(|latest| {
             // Unlock first, so that a caller that sees the new count can start another collection.
             drop(slots);
-            latest.collections += 1;
+            latest.collection_count += 1;
             latest.snapshot.clone_from(&snapshot);
         });
         snapshot
@@ -106,7 +106,7 @@ impl Handle {
     async fn collect(&self, slots: &mut SeriesSlots) -> Option<Arc<Snapshot>> {
         let (sender, started) = oneshot::channel();
         self.send_control(Control::Snapshot(sender)).await?;
-        let SnapshotStart { snapshot, cursor, pairs, readers } = started.await.ok()?;
+        let SnapshotStart { snapshot, cursor, pair_count: pairs, readers } = started.await.ok()?;
         let now = snapshot.taken_at;
         let (mut builder, mut next) = (SnapshotBuilder::new(snapshot, pairs, slots), Some(cursor));
         while let Some(cursor) = next {
@@ -139,18 +139,18 @@ pub(crate) struct SnapshotBuilder<'a> {
     all_pairs_fit: bool,
     /// Lag of lite topics, summed by parent topic and group, because there are too many to give each its own series.
     lite_sums: BTreeMap<TopicGroup, GroupLag>,
-    cold: Vec<GroupProgress>,
+    cold_pairs: Vec<GroupProgress>,
 }
 
 impl<'a> SnapshotBuilder<'a> {
-    pub(crate) fn new(snapshot: Snapshot, pairs: usize, slots: &'a mut SeriesSlots) -> SnapshotBuilder<'a> {
-        let all_pairs_fit = pairs <= PAIR_SERIES_MAX;
+    pub(crate) fn new(snapshot: Snapshot, pair_count: usize, slots: &'a mut SeriesSlots) -> SnapshotBuilder<'a> {
+        let all_pairs_fit = pair_count <= PAIR_SERIES_MAX;
         SnapshotBuilder {
             snapshot,
             lags: LagAggregator::new(slots),
             all_pairs_fit,
             lite_sums: BTreeMap::new(),
-            cold: Vec::new(),
+            cold_pairs: Vec::new(),
         }
     }
 
@@ -170,7 +170,7 @@ impl<'a> SnapshotBuilder<'a> {
             } else {
                 self.lags.add(lag, self.all_pairs_fit);
             }
-            self.cold.extend(is_cold.then_some(progress));
+            self.cold_pairs.extend(is_cold.then_some(progress));
         }
     }
 
@@ -179,14 +179,14 @@ impl<'a> SnapshotBuilder<'a> {
         self.snapshot.incoming.sort_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
         self.lite_sums.into_values().for_each(|sum| self.lags.add(sum, true));
         self.snapshot.lags = self.lags.finish();
-        (self.snapshot, self.cold)
+        (self.snapshot, self.cold_pairs)
     }
 }
 
 /// Adds the ages of messages that were not in memory.
-async fn read_ages(lags: &mut [GroupLag], mut cold: Vec<GroupProgress>, now: Millis, readers: &Readers) {
-    while !cold.is_empty() {
-        let batch = cold.split_off(cold.len().saturating_sub(COLD_READ_BATCH_MAX));
+async fn read_ages(lags: &mut [GroupLag], mut cold_pairs: Vec<GroupProgress>, now: Millis, readers: &Readers) {
+    while !cold_pairs.is_empty() {
+        let batch = cold_pairs.split_off(cold_pairs.len().saturating_sub(COLD_READ_BATCH_MAX));
         let read = readers.read_cold(move |view| {
             let ages = batch.iter().map(|progress| progress.lag(view, now, ReadMode::Blocking).0);
             Ok(ages.collect::<Vec<_>>())

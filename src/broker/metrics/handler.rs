@@ -45,7 +45,7 @@ use crate::protocol::{lite, topic_name};
 const CHUNK_SIZE_MAX: usize = 128;
 
 /// The topic attribute that declares the topic's message type.
-const MESSAGE_TYPE: &str = "message.type";
+const MESSAGE_TYPE_ATTRIBUTE: &str = "message.type";
 
 impl Core {
     /// Returns the broker-wide metrics, and a cursor for fetching the per-topic and per-group metrics in chunks. If the
@@ -79,7 +79,7 @@ impl Core {
             failure: self.store_failure.clone(),
             accepts_messages: self.accepts_messages(),
             is_up: self.is_up(),
-            aggregated_series: self.stats.aggregated_key_count(),
+            aggregated_key_count: self.stats.aggregated_key_count(),
             topics: self.metadata.topics.len(),
             groups: self.metadata.groups.len(),
             incoming: incoming_of_other_topics(&self.metadata, &self.stats),
@@ -94,14 +94,14 @@ impl Core {
             puts_failed: self.stats.put_failed,
             pulls_missed: self.stats.pulls_missed.total(),
             put_latency: self.stats.put_latency().clone(),
-            creation_latency: self.metadata.creation_latency.times().collect(),
+            creation_latency: self.metadata.creation_latency.histograms().collect(),
             held_pulls: self.consumption.pending_pulls.len() + self.pop.held_poll_count(),
             pops: self.pop.metrics(now),
             flush_waiters: self.responses.waiters.len(),
             replicas_in_sync: self.ha.replicas_in_sync(&self.turn),
             replicas_expected: self.ha.replicas_expected(&self.turn),
             replica_lags: self.ha.replica_lags(&self.turn),
-            is_connected_to_master: self.turn.is_slave().then_some(self.ha.links.following.is_some()),
+            is_connected_to_master: self.turn.is_slave().then_some(self.ha.links.leader_address.is_some()),
             is_acting_master: self.ha.group.is_acting(),
             raft: self.ha.raft_status(),
         };
@@ -173,7 +173,7 @@ impl Core {
         let mut last = None;
         for (name, group) in self.clients.consumers.last_known_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(Arc::clone(name));
-            chunk.consumers.extend(connections(name, group));
+            chunk.consumers.extend(consumer_connections(name, group));
             if !self.ha.reports_lag(&self.turn) {
                 continue;
             }
@@ -218,7 +218,7 @@ impl Core {
             is_system: is_system(&self.metadata, &pair.topic, &pair.group),
             is_lite,
             // Lite consumers read only lite topics, which have one queue each, and none of the parent topic's queues.
-            queues: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
+            queue_count: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
             committed: committed.cloned().unwrap_or_default(),
             delivered: delivered.cloned().unwrap_or_default(),
             popped: popped.unwrap_or_default(),
@@ -331,7 +331,7 @@ fn expected_kind(topic: &str, config: &TopicConfig) -> Option<MessageKind> {
     if topic_name::is_system(topic) || topic_name::is_dlq(topic) {
         return None;
     }
-    Some(match config.attributes.get(MESSAGE_TYPE).map(String::as_str) {
+    Some(match config.attributes.get(MESSAGE_TYPE_ATTRIBUTE).map(String::as_str) {
         _ if topic_name::is_retry(topic) => MessageKind::Delay,
         Some("DELAY") => MessageKind::Delay,
         Some("FIFO") => MessageKind::Fifo,
@@ -345,15 +345,20 @@ fn topic_counts(topic: &Arc<str>, is_system: bool, kind: MessageKind, counts: Ki
     TopicCounts { topic: Arc::clone(topic), kind, is_system, messages, bytes, sizes }
 }
 
-fn connections<'a>(name: &'a Arc<str>, group: &'a ConsumerGroup) -> impl Iterator<Item = ConsumerConnections> + 'a {
-    count_by_client_version(&group.members).into_iter().map(|((language, version), connections)| ConsumerConnections {
-        group: Arc::clone(name),
-        consume_type: group.consume_type,
-        message_model: group.message_model,
-        is_system: is_system_group(name),
-        language,
-        version,
-        connections,
+fn consumer_connections<'a>(
+    name: &'a Arc<str>,
+    group: &'a ConsumerGroup,
+) -> impl Iterator<Item = ConsumerConnections> + 'a {
+    count_by_client_version(&group.members).into_iter().map(|((language, version), consumer_connections)| {
+        ConsumerConnections {
+            group: Arc::clone(name),
+            consume_type: group.consume_type,
+            message_model: group.message_model,
+            is_system: is_system_group(name),
+            language,
+            version,
+            connections: consumer_connections,
+        }
     })
 }
 
@@ -372,7 +377,13 @@ fn producer_connections<'a>(groups: impl Iterator<Item = &'a Members>) -> Vec<Pr
         }
     }
     let counts = counts.into_iter();
-    counts.map(|((language, version), connections)| ProducerConnections { language, version, connections }).collect()
+    counts
+        .map(|((language, version), consumer_connections)| ProducerConnections {
+            language,
+            version,
+            connections: consumer_connections,
+        })
+        .collect()
 }
 
 /// Counts a group's members by client language and version.

@@ -58,7 +58,7 @@ pub(crate) struct GroupProgress {
     pub(crate) is_system: bool,
     /// Whether this is lite consumption, whose lag is summed under the parent topic.
     pub(crate) is_lite: bool,
-    pub(crate) queues: i32,
+    pub(crate) queue_count: i32,
     pub(crate) committed: QueueOffsets,
     pub(crate) delivered: QueueOffsets,
     /// In-flight state of the queues consumed with POP, where an offset alone does not show what is acknowledged.
@@ -95,7 +95,7 @@ impl GroupProgress {
             queueing_millis: Some(0),
         };
         let mut is_cold = false;
-        for queue in (0..self.queues).map(QueueId) {
+        for queue in (0..self.queue_count).map(QueueId) {
             let range = view.queue_range(topic, queue);
             let delivered = self.delivered.get(&queue).copied();
             let default_offset = match self.default_offset {
@@ -136,7 +136,7 @@ impl GroupProgress {
 #[derive(Debug, Default)]
 pub(crate) struct SeriesSlots {
     assigned: BTreeSet<TopicGroup>,
-    seen: BTreeSet<TopicGroup>,
+    seen_in_collection: BTreeSet<TopicGroup>,
 }
 
 /// Gathers the lags of one collection, and sums those that exceed the series limit.
@@ -149,14 +149,14 @@ pub(crate) struct LagAggregator<'a> {
 
 impl<'a> LagAggregator<'a> {
     pub(crate) fn new(slots: &'a mut SeriesSlots) -> LagAggregator<'a> {
-        slots.seen.clear();
+        slots.seen_in_collection.clear();
         LagAggregator { slots, individual: Vec::new(), others: BTreeMap::new() }
     }
 
     /// Adds the lag of a pair. Unless `all_pairs_fit`, only a pair with a nonzero lag gets a new series slot.
     pub(crate) fn add(&mut self, lag: GroupLag, all_pairs_fit: bool) {
         let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
-        let SeriesSlots { assigned: taken, seen } = &mut *self.slots;
+        let SeriesSlots { assigned: taken, seen_in_collection: seen } = &mut *self.slots;
         let is_wanted = all_pairs_fit || lag.lag_messages > 0;
         if taken.contains(&pair) || is_wanted && taken.len() < PAIR_SERIES_MAX {
             taken.insert(pair.clone());
@@ -178,7 +178,7 @@ impl<'a> LagAggregator<'a> {
 
     /// Returns all lags, and frees the slots of pairs that no longer exist.
     pub(crate) fn finish(self) -> Vec<GroupLag> {
-        self.slots.assigned = std::mem::take(&mut self.slots.seen);
+        self.slots.assigned = std::mem::take(&mut self.slots.seen_in_collection);
         self.individual.into_iter().chain(self.others.into_values()).collect()
     }
 }

@@ -53,7 +53,7 @@ pub struct Snapshot {
     /// Whether the broker is working in its current role.
     pub is_up: bool,
     /// Number of topics and topic-group pairs without their own series, which are summed under `(others)`.
-    pub aggregated_series: usize,
+    pub aggregated_key_count: usize,
     /// Number of topics, including system topics.
     pub topics: usize,
     /// Number of configured consumer groups.
@@ -196,9 +196,9 @@ pub struct PopMetrics {
     /// Checkpoints with messages in flight.
     pub checkpoints: usize,
     /// Checkpoints whose invisible time has expired and whose messages are not in their retry topics yet.
-    pub overdue: usize,
+    pub overdue_checkpoints: usize,
     /// How long the oldest overdue checkpoint has been overdue, in milliseconds.
     pub overdue_millis: u64,
     /// Number of consumer offsets that will be committed once their checkpoints are durable in the log.
-    pub uncommitted: usize,
+    pub uncommitted_offsets: usize,
 }

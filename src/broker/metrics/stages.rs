@@ -30,9 +30,9 @@ pub struct StageMetrics {
     /// is the actor's busy time.
     pub turn: Histogram,
     /// Requests taken in one batch.
-    pub requests: Histogram,
+    pub requests_per_turn: Histogram,
     /// Appends per write. Each append is one message or one client batch.
-    pub appends: Histogram,
+    pub appends_per_write: Histogram,
     /// When the last batch began, in milliseconds of monotonic time.
     turn_started_at: AtomicU64,
     /// Monotonic time in milliseconds after which sends are rejected if the current log write is still running; 0 if no
@@ -74,10 +74,10 @@ fn millis(time: Duration) -> u64 {
 }
 
 impl Histogram {
-    fn record(&self, bounds: &[u64; 9], value: u64, sum: u64) {
+    fn record(&self, bounds: &[u64; 9], value: u64, sum_increment: u64) {
         let bucket = bounds.iter().position(|bound| value <= *bound).unwrap_or(bounds.len());
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);
-        self.sum.fetch_add(sum, Ordering::Relaxed);
+        self.sum.fetch_add(sum_increment, Ordering::Relaxed);
     }
 
     pub(crate) fn record_duration(&self, elapsed: Duration) {

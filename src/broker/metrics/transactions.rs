@@ -8,7 +8,7 @@ const TOPICS_MAX: usize = 1_000;
 
 /// Upper bounds in milliseconds of the histogram buckets for the time until a transaction is committed. As in Java,
 /// they range from 5 s to a day.
-pub const FINISH_MILLIS_BOUNDS: [u64; 6] = [5_000, 60_000, 600_000, 3_600_000, 43_200_000, 86_400_000];
+pub const COMMIT_MILLIS_BOUNDS: [u64; 6] = [5_000, 60_000, 600_000, 3_600_000, 43_200_000, 86_400_000];
 
 /// Transactions of one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,9 +16,9 @@ pub struct TransactionCounts {
     /// Transactions that are currently open.
     pub open: u64,
     /// Number of committed transactions by duration, in the buckets of [`COMMIT_MILLIS_BOUNDS`] and an overflow bucket.
-    pub commits: [u64; FINISH_MILLIS_BOUNDS.len() + 1],
+    pub commit_latency_buckets: [u64; COMMIT_MILLIS_BOUNDS.len() + 1],
     /// Total duration of the committed transactions in milliseconds.
-    pub finish_millis: u64,
+    pub commit_latency_sum_millis: u64,
     /// Transactions that were rolled back.
     pub rollbacks: u64,
     /// Transactions discarded after too many check-backs.
@@ -28,8 +28,8 @@ pub struct TransactionCounts {
 impl TransactionCounts {
     pub(crate) fn record_commit(&mut self, elapsed_millis: i64) {
         let millis = u64::try_from(elapsed_millis).unwrap_or(0);
-        self.commits[FINISH_MILLIS_BOUNDS.partition_point(|bound| *bound < millis)] += 1;
-        self.finish_millis = self.finish_millis.saturating_add(millis);
+        self.commit_latency_buckets[COMMIT_MILLIS_BOUNDS.partition_point(|bound| *bound < millis)] += 1;
+        self.commit_latency_sum_millis = self.commit_latency_sum_millis.saturating_add(millis);
     }
 }
 

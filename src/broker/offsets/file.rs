@@ -49,7 +49,7 @@ impl ConsumerOffsets {
         Ok(ConsumerOffsets {
             committed: table_from_file(file.offset_table),
             pulled: table_from_file(file.pull_offset_table),
-            is_java_format: file.rewinds.is_none(),
+            lacks_rewind_records: file.rewinds.is_none(),
             rewinds: Rewinds::from_file(file.rewinds.unwrap_or_default()),
             version: file.data_version,
             log_position: file.log_position.map(PhysicalOffset),
@@ -94,9 +94,13 @@ impl ConsumerOffsets {
             let offset = |table: &ConsumerOffsets| table.committed.get(&key)?.get(&queue).copied();
             Some(offset(self)?.cmp(&offset(other)?) as i64)
         };
-        let balance: i64 = entries(&self.committed).filter_map(compare_offsets).sum();
+        let queues_ahead_minus_behind: i64 = entries(&self.committed).filter_map(compare_offsets).sum();
         let count = |table: &ConsumerOffsets| entries(&table.committed).count();
-        version(self).cmp(&version(other)).then(balance.cmp(&0)).then(count(self).cmp(&count(other))).is_gt()
+        version(self)
+            .cmp(&version(other))
+            .then(queues_ahead_minus_behind.cmp(&0))
+            .then(count(self).cmp(&count(other)))
+            .is_gt()
     }
 
     /// Advances the version of a table that was loaded from another file, so that the other file counts as older from

@@ -28,7 +28,7 @@ impl ConsumerOffsets {
         let deleted = self.apply_deletions(&committed, &rewinds);
         self.changes.record_change_if(deleted > 0);
         self.rewinds = rewinds;
-        let before = std::mem::take(&mut self.master_keys);
+        let before = std::mem::take(&mut self.pairs_on_master);
         for key in before.into_iter().filter(|key| !committed.contains_key(key)) {
             self.changes.record_change_if(self.committed.remove(&key).is_some());
         }
@@ -37,7 +37,7 @@ impl ConsumerOffsets {
         let is_lite = |topic: &str| lite::split(topic).is_some() || topic == LITE_JOURNAL;
         let stale = self.committed.extract_if(.., |key, _| is_lite(&key.topic) && !committed.contains_key(key));
         self.changes.record_change_if(stale.count() > 0);
-        self.master_keys = committed.keys().cloned().collect();
+        self.pairs_on_master = committed.keys().cloned().collect();
         for (key, queues) in committed {
             if self.committed.get(&key) != Some(&queues) {
                 self.committed.insert(key, queues);
@@ -51,8 +51,8 @@ impl ConsumerOffsets {
     /// Returns whether the master has rewound or deleted offsets since the last sync. Always false for a DLedger
     /// member, which gets such changes from the commit log.
     #[must_use]
-    pub fn lacks_rewinds_of(&self, master: &ConsumerOffsets) -> bool {
-        self.log_position.is_none() && master.rewinds.unknown_to(&self.rewinds).next().is_some()
+    pub fn is_missing_rewinds_from(&self, master: &ConsumerOffsets) -> bool {
+        self.log_position.is_none() && master.rewinds.missing_from(&self.rewinds).next().is_some()
     }
 
     /// Replaces the table with the DLedger leader's, unless that one is older. A pair that only this member has was
@@ -98,7 +98,7 @@ impl ConsumerOffsets {
     /// Removes the pairs that another table has deleted, unless this table already knows of the deletion. Returns the
     /// number removed.
     fn apply_deletions(&mut self, committed: &OffsetTable, rewinds: &Rewinds) -> usize {
-        let newly_deleted = rewinds.unknown_to(&self.rewinds).filter(|key| !committed.contains_key(key));
+        let newly_deleted = rewinds.missing_from(&self.rewinds).filter(|key| !committed.contains_key(key));
         newly_deleted.filter(|key| self.committed.remove(key).is_some()).count()
     }
 
@@ -108,12 +108,17 @@ impl ConsumerOffsets {
     ///
     /// Java compares the data versions and adopts the whole table or nothing. Because the version also advances every
     /// 500 commits, Java loses either the last commits of a busy master or all commits made on the slave.
-    pub fn merge_from_slave(&mut self, now: Millis, slave: ConsumerOffsets, is_known: impl Fn(&str) -> bool) -> usize {
+    pub fn merge_from_slave(
+        &mut self,
+        now: Millis,
+        slave: ConsumerOffsets,
+        topic_exists: impl Fn(&str) -> bool,
+    ) -> usize {
         // If the slave has missed lite topic deletions, its offsets may belong to lite topics that no longer exist.
         let lacks_deletions = slave.lite_deletions() < self.lite_deletions();
         let is_current =
-            |topic: &str| is_known(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());
-        let ConsumerOffsets { committed, version, rewinds, is_java_format, .. } = slave;
+            |topic: &str| topic_exists(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());
+        let ConsumerOffsets { committed, version, rewinds, lacks_rewind_records: is_java_format, .. } = slave;
         let mut changed_count = self.apply_deletions(&committed, &rewinds);
         // A Java or older slave records no rewinds, but its data version is that of the last table it replicated.
         let slave_synced_at = if is_java_format { Millis(version.timestamp) } else { Millis(0) };

@@ -96,11 +96,11 @@ pub struct ConsumerOffsets {
     /// Offset resets that the client has not received yet. Commits to these queues are ignored until it has.
     reset: BTreeMap<TopicGroup, QueueOffsets>,
     /// On a slave, the pairs that the master had at the last sync.
-    master_keys: Vec<TopicGroup>,
+    pairs_on_master: Vec<TopicGroup>,
     /// Recent rewinds and deletions. Unused in a DLedger group, where the commit log orders all changes.
     rewinds: Rewinds,
     /// Whether the table was written by Java or an older release, neither of which records rewinds.
-    is_java_format: bool,
+    lacks_rewind_records: bool,
     version: DataVersion,
     commits_since_version: u32,
     changes: ChangeCounter,

@@ -37,21 +37,21 @@ pub struct QueueReset {
     /// The consumer offset after the reset.
     pub to: QueueOffset,
     /// The max offset of the queue.
-    pub end: QueueOffset,
+    pub max_offset: QueueOffset,
 }
 
 /// Returns the queues in which the reset is a skip, as ranges of queue ids. `resets` must be sorted by queue.
 #[must_use]
-pub fn skipped_queues(target: ResetTarget, moves: &[QueueReset], now: Millis) -> Vec<Range<i32>> {
+pub fn skipped_queues(target: ResetTarget, resets: &[QueueReset], now: Millis) -> Vec<Range<i32>> {
     let is_past = matches!(target, ResetTarget::Time(time) if time.plus(NOW_TOLERANCE_MILLIS) < now);
-    let is_to_end = !is_past && moves.iter().all(|reset| reset.to >= reset.end);
+    let is_to_end = !is_past && resets.iter().all(|reset| reset.to >= reset.max_offset);
     let (any_back, any_forward) =
-        (moves.iter().any(|reset| reset.to < reset.from), moves.iter().any(|reset| reset.to > reset.from));
+        (resets.iter().any(|reset| reset.to < reset.from), resets.iter().any(|reset| reset.to > reset.from));
     // A reset to the end always skips, even if consumers have moved past the looked-up max offset by the time it is
     // applied.
     let skips_all = target == ResetTarget::End || !any_back && (any_forward || is_to_end);
     let mut ranges: Vec<Range<i32>> = Vec::new();
-    for id in moves.iter().filter(|reset| skips_all || reset.to > reset.from).map(|reset| reset.queue.0) {
+    for id in resets.iter().filter(|reset| skips_all || reset.to > reset.from).map(|reset| reset.queue.0) {
         match ranges.last_mut() {
             Some(last) if last.end == id => last.end += 1,
             _ => ranges.push(id..id + 1),
@@ -86,7 +86,7 @@ mod tests {
             queue: QueueId(id),
             from: QueueOffset(*from),
             to: QueueOffset(*to),
-            end: QueueOffset(9),
+            max_offset: QueueOffset(9),
         });
         format!("{:?}", skipped_queues(target, &moves.collect::<Vec<_>>(), Millis(60_000)))
     }

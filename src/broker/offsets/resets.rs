@@ -62,7 +62,7 @@ impl Rewinds {
     }
 
     /// Returns the pairs whose latest rewind is missing from `other`.
-    pub fn unknown_to<'a>(&'a self, other: &'a Rewinds) -> impl Iterator<Item = &'a TopicGroup> {
+    pub fn missing_from<'a>(&'a self, other: &'a Rewinds) -> impl Iterator<Item = &'a TopicGroup> {
         self.0.iter().filter(|(key, at)| other.last_rewind(key) < **at).map(|(key, _)| key)
     }
 
@@ -101,7 +101,7 @@ mod tests {
         );
         let before = rewinds.clone();
         rewinds.record(Millis(1), [pair(2 * REWINDS_RETAINED)]);
-        assert_eq!(rewinds.unknown_to(&before).collect::<Vec<_>>(), [&pair(2 * REWINDS_RETAINED)]);
+        assert_eq!(rewinds.missing_from(&before).collect::<Vec<_>>(), [&pair(2 * REWINDS_RETAINED)]);
         assert_eq!(Rewinds::from_file(rewinds.to_file()), rewinds);
     }
 }

@@ -121,7 +121,7 @@ fn a_stale_slave_does_not_undo_resets_or_deletions() {
         assert_eq!(expected.map(|(group, _)| (group, committed_offset(offsets, group))), expected)
     };
     let java = ConsumerOffsets {
-        is_java_format: true,
+        lacks_rewind_records: true,
         version: DataVersion::new(Millis(1)),
         ..copy(&table(&[("reset", 500), ("gone", 500)]))
     };
@@ -150,7 +150,7 @@ fn slave_commits_are_merged_despite_a_higher_master_version() {
     }
     slave.commit(Millis(4), "t", "g", QUEUE, QueueOffset(9));
     assert!(slave.version < master.version);
-    let java = ConsumerOffsets { rewinds: Rewinds::default(), is_java_format: true, ..copy(&slave) };
+    let java = ConsumerOffsets { rewinds: Rewinds::default(), lacks_rewind_records: true, ..copy(&slave) };
     for slave in [copy(&slave), java] {
         let mut restarted_master = copy(&master);
         assert_eq!(

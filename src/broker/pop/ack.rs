@@ -13,8 +13,8 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use super::Context;
-use super::read_plan::is_saturated;
-use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::read_plan::is_over_in_flight_limit;
+use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
@@ -95,7 +95,10 @@ impl PopService {
     /// in-flight limit.
     pub fn finish_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
         let blocked_and_saturated = |service: &PopService| {
-            service.leases.cursor(queue).map(|cursor| (cursor.is_blocked(), is_saturated(cursor, &cx.turn.config.pop)))
+            service
+                .leases
+                .cursor(queue)
+                .map(|cursor| (cursor.is_blocked(), is_over_in_flight_limit(cursor, &cx.turn.config.pop)))
         };
         let before = blocked_and_saturated(self);
         self.release_in_order(queue, offset);
@@ -143,7 +146,7 @@ impl PopService {
             start: offset,
             pop_time,
             invisible_time,
-            revive_queue: NATIVE_REVIVE_QUEUE,
+            revive_queue: DEFAULT_REVIVE_QUEUE,
             ..previous_key
         };
         let response_header = match key.is_ordered {
@@ -153,7 +156,7 @@ impl PopService {
                 invisible_time: key.visible_at().since(handle_key.pop_time),
                 revive_qid: ORDERED_REVIVE_QUEUE,
             },
-            false => ChangeInvisibleResponse { pop_time, invisible_time, revive_qid: NATIVE_REVIVE_QUEUE },
+            false => ChangeInvisibleResponse { pop_time, invisible_time, revive_qid: DEFAULT_REVIVE_QUEUE },
         };
         self.add_checkpoint(Checkpoint {
             is_suspended: header.suspend,

@@ -38,7 +38,7 @@ pub(super) struct HeldResponse {
     pub(super) service_id: u64,
     pub(super) held_since: Moment,
     /// The time at which the response must be checked again even if no event occurs.
-    pub(super) due: Moment,
+    pub(super) recheck_at: Moment,
 }
 
 impl AdminResponses {
@@ -63,6 +63,6 @@ impl AdminResponses {
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.held.iter().map(|held| held.due).min()
+        self.held.iter().map(|held| held.recheck_at).min()
     }
 }

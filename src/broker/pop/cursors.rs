@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use super::{AdminChange, Context};
 use crate::broker::engine::context::Turn;
@@ -65,7 +65,7 @@ impl PopService {
     /// Commits the group's offset, now or in a later round, after its cursor has advanced or one of its leases has
     /// ended.
     pub fn on_cursor_moved(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
-        self.commits.moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
+        self.commit_rounds.moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
     }
 
     /// Moves the cursor to the committed offset. Ordered in-flight messages are dropped; the others are still
@@ -91,7 +91,7 @@ impl PopService {
 
     fn reset_queue_state(&mut self, queue: &GroupQueue, offsets_to_release: Vec<QueueOffset>) {
         offsets_to_release.into_iter().for_each(|offset| self.release(queue, offset));
-        self.commits.forget(queue);
+        self.commit_rounds.forget(queue);
         self.journal.reset(queue);
         self.polls.invalidate_read(&queue.topic_group);
     }
@@ -113,7 +113,7 @@ impl PopService {
             AdminChange::GroupDeleted { group, keeps_offsets: false } => {
                 self.drop_cursors_where(&|topic_group| topic_group.group == *group, cx)
             }
-            AdminChange::GroupDeleted { group, keeps_offsets: true } => self.revoke_deliveries(group, cx),
+            AdminChange::GroupDeleted { group, keeps_offsets: true } => self.invalidate_handles(group, cx),
             AdminChange::OffsetsReplaced => {
                 let offsets = &*cx.offsets;
                 let moved = self
@@ -145,7 +145,7 @@ impl PopService {
 
     /// Invalidates the receipt handles of a deleted group. Its in-flight messages are kept for a new group of the same
     /// name, as its offsets are.
-    fn revoke_deliveries(&mut self, group: &Arc<str>, cx: &Context<'_>) {
+    fn invalidate_handles(&mut self, group: &Arc<str>, cx: &Context<'_>) {
         let group_checkpoints =
             self.leases.checkpoints().values().filter(|checkpoint| checkpoint.key.queue.topic_group.group == *group);
         for checkpoint in group_checkpoints.map(|checkpoint| (**checkpoint).clone()).collect::<Vec<Checkpoint>>() {
@@ -153,7 +153,7 @@ impl PopService {
             self.earliest_pop_time = self.earliest_pop_time.max(pop_time.plus(1));
             self.polls.invalidate_read(&checkpoint.key.queue.topic_group);
             let key =
-                CheckpointKey { pop_time, invisible_time: 0, revive_queue: NATIVE_REVIVE_QUEUE, ..checkpoint.key };
+                CheckpointKey { pop_time, invisible_time: 0, revive_queue: DEFAULT_REVIVE_QUEUE, ..checkpoint.key };
             let leases = checkpoint.leases.iter().map(|lease| Lease { delivered_at: pop_time, ..*lease }).collect();
             let expired = Checkpoint::new(key, leases, cx.turn.time.steady);
             self.add_checkpoint(Checkpoint { is_suspended: checkpoint.is_suspended, ..expired });
@@ -178,7 +178,7 @@ impl PopService {
                 finished.into_iter().for_each(|offset| self.release(&queue, offset));
                 // The log may hold copies in a retry topic that are not durable yet, so the offset waits for a commit
                 // round.
-                self.commits.on_message_copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
+                self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
                 self.on_cursor_moved(&queue, cx);
             }
         }

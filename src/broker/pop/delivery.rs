@@ -13,7 +13,7 @@ use super::PopEffect;
 use super::long_poll::{PollKind, ReadState};
 use super::reader::{PollBatch, PoppedMessage, QueueBatch, ReadResult};
 use super::requests::{empty_response, notification_response, pop_header};
-use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::ok;
@@ -28,7 +28,7 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::record::{self, BodyCrc, NewRecord, RecordView};
 
 /// How long after its deadline a poll may keep scanning past messages that its filter rejects.
-const OVERTIME_MILLIS: i64 = 200;
+const SCAN_PAST_DEADLINE_MILLIS: i64 = 200;
 
 impl PopService {
     pub fn deliver(&mut self, ReadResult { topic_group, initial_offsets, batches }: ReadResult, cx: &mut Context<'_>) {
@@ -55,8 +55,8 @@ impl PopService {
 
     fn deliver_batch(&mut self, topic_group: &TopicGroup, mut batch: PollBatch, cx: &mut Context<'_>) {
         let (to, kind) = (batch.poll.request_id, batch.poll.kind);
-        let is_current =
-            kind != PollKind::Pop || batch.queue_batches.iter().all(|queue_batch| self.is_current(queue_batch, &batch));
+        let is_current = kind != PollKind::Pop
+            || batch.queue_batches.iter().all(|queue_batch| self.is_unchanged_since_read(queue_batch, &batch));
         if !is_current || !self.polls.iter_for(topic_group).any(|poll| poll.request_id == to) {
             return;
         }
@@ -68,17 +68,17 @@ impl PopService {
             queue_batch.lost.iter().for_each(|offset| self.drop_lost_message(&queue_batch.queue, *offset, cx));
         }
         match kind {
-            PollKind::Pop => self.lease_batch(&mut batch, pop_time, cx),
+            PollKind::Pop => self.put_batch_in_flight(&mut batch, pop_time, cx),
             PollKind::Notification | PollKind::Peek => self.record_scanned_offsets(topic_group, &batch),
         }
         batch.queue_batches.retain(|queue_batch| !queue_batch.messages.is_empty());
         if !batch.queue_batches.is_empty() {
             let response = match kind {
                 PollKind::Notification => notification_response(true, false),
-                PollKind::Pop | PollKind::Peek => found_response(topic_group, &batch, pop_time, cx.turn),
+                PollKind::Pop | PollKind::Peek => messages_response(topic_group, &batch, pop_time, cx.turn),
             };
             self.journal.responses.push((to, response));
-        } else if is_stuck || cx.turn.time.steady.since(batch.poll.deadline) >= OVERTIME_MILLIS {
+        } else if is_stuck || cx.turn.time.steady.since(batch.poll.deadline) >= SCAN_PAST_DEADLINE_MILLIS {
             cx.effects.push(empty_response(&batch.poll, cx.turn));
         } else {
             return;
@@ -87,7 +87,7 @@ impl PopService {
     }
 
     /// Returns whether the group's cursor and leases in the queue are unchanged since the read began.
-    fn is_current(&self, queue_batch: &QueueBatch, batch: &PollBatch) -> bool {
+    fn is_unchanged_since_read(&self, queue_batch: &QueueBatch, batch: &PollBatch) -> bool {
         let Some(cursor) = self.leases.cursor(&queue_batch.queue) else { return false };
         let checkpoint =
             |message: &PoppedMessage| self.leases.find(&queue_batch.queue, message.lease.offset).map(|(id, ..)| id);
@@ -118,7 +118,7 @@ impl PopService {
         }
     }
 
-    fn lease_batch(&mut self, batch: &mut PollBatch, pop_time: Millis, cx: &mut Context<'_>) {
+    fn put_batch_in_flight(&mut self, batch: &mut PollBatch, pop_time: Millis, cx: &mut Context<'_>) {
         let (poll, now) = (&batch.poll, cx.turn.time.steady);
         for QueueBatch { queue, messages, scanned, .. } in &mut batch.queue_batches {
             self.leases.cursor_mut(queue).next = scanned.end;
@@ -138,7 +138,7 @@ impl PopService {
                     start: first.lease.offset,
                     pop_time,
                     invisible_time: poll.invisible_time,
-                    revive_queue: NATIVE_REVIVE_QUEUE,
+                    revive_queue: DEFAULT_REVIVE_QUEUE,
                     is_ordered: poll.is_ordered,
                     queue: queue.clone(),
                 };
@@ -173,7 +173,7 @@ impl PopService {
 }
 
 /// Builds the response to a pop or peek that found messages.
-fn found_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis, turn: &Turn) -> Command {
+fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis, turn: &Turn) -> Command {
     let header = PopResponse { rest_num: batch.remaining_messages as i64, ..pop_header(&batch.poll, pop_time) };
     let all = batch.queue_batches.iter().flat_map(|queue_batch| &queue_batch.messages);
     let mut body = BytesMut::with_capacity(all.map(|message| message.record.len()).sum());

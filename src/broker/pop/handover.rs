@@ -10,7 +10,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use super::{Context, PopState};
 use crate::broker::engine::context::Turn;
@@ -25,7 +25,7 @@ const HANDOVER_BYTES_MAX: usize = 8 << 20;
 
 /// Maximum number of acks that a slave keeps for the handover. They refer to messages that the master delivered before
 /// it went down.
-const ACKS_MAX: usize = 10_000;
+const HANDOVER_ACKS_MAX: usize = 10_000;
 
 /// A checkpoint or ack that a slave has handed over.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl PopService {
     /// then in the revive topic, so the lease has a `revive_position`.
     pub fn record_ack_for_master(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if !self.can_write
-            && self.acks_for_master.len() < ACKS_MAX
+            && self.acks_for_master.len() < HANDOVER_ACKS_MAX
             && let Some((_, checkpoint, lease)) = self.leases.find(queue, offset)
             && lease.revive_position.is_some()
         {
@@ -87,7 +87,7 @@ impl PopService {
     }
 
     fn encode_handover(&self, turn: &Turn) -> Option<Bytes> {
-        let writer = self.writer(turn);
+        let writer = self.record_builder(turn);
         let acks = self.acks_for_master.iter().map(|(key, offset)| writer.ack(key, &[*offset]));
         let checkpoints =
             self.leases.checkpoints().values().filter(|checkpoint| checkpoint.pins_offset).filter_map(|checkpoint| {
@@ -137,12 +137,12 @@ impl PopService {
         cursor.next = cursor.next.max(next);
         checkpoint.leases.retain(|lease| self.pop_time_of(&queue, lease.offset) < Some(pop_time));
         if !checkpoint.leases.is_empty() {
-            checkpoint.key.revive_queue = NATIVE_REVIVE_QUEUE;
+            checkpoint.key.revive_queue = DEFAULT_REVIVE_QUEUE;
             self.add_checkpoint(Checkpoint { acks_due_by: None, ..checkpoint });
         }
         // Commit no offset before the next commit round (`inflight/offset_commit.rs`), because a later checkpoint of
         // the handover may hold earlier messages.
-        self.commits.on_message_copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
+        self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
         self.on_cursor_moved(&queue, cx);
     }
 

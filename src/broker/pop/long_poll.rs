@@ -102,7 +102,7 @@ pub(super) struct Polls {
     readers: BTreeMap<Arc<str>, Vec<TopicGroup>>,
     deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
     /// The number of polls of each connection.
-    by_connection: BTreeMap<ConnectionId, usize>,
+    count_by_connection: BTreeMap<ConnectionId, usize>,
     /// The poll queues to check for messages, in the order in which they were woken.
     woken: VecDeque<TopicGroup>,
     woken_set: BTreeSet<TopicGroup>,
@@ -116,7 +116,7 @@ impl Polls {
     }
 
     pub fn count_for_connection(&self, connection: ConnectionId) -> usize {
-        self.by_connection.get(&connection).copied().unwrap_or_default()
+        self.count_by_connection.get(&connection).copied().unwrap_or_default()
     }
 
     pub fn get(&self, topic_group: &TopicGroup) -> Option<&PollQueue> {
@@ -133,7 +133,7 @@ impl Polls {
 
     pub fn add(&mut self, topic_group: &TopicGroup, poll: Poll) {
         self.deadlines.insert((poll.deadline, poll.request_id), topic_group.clone());
-        *self.by_connection.entry(poll.connection).or_default() += 1;
+        *self.count_by_connection.entry(poll.connection).or_default() += 1;
         let poll_queue = self.poll_queues.entry(topic_group.clone()).or_insert_with(|| {
             let retry_topics = [Source::RetryV1, Source::RetryV2]
                 .map(|source| source.topic(&topic_group.topic, &topic_group.group).into());
@@ -167,7 +167,7 @@ impl Polls {
             let is_wanted = predicate(poll);
             if is_wanted {
                 self.deadlines.remove(&(poll.deadline, poll.request_id));
-                *self.by_connection.entry(poll.connection).or_default() -= 1;
+                *self.count_by_connection.entry(poll.connection).or_default() -= 1;
                 taken.push(Arc::clone(poll));
             }
             !is_wanted
@@ -186,7 +186,7 @@ impl Polls {
     pub fn remove_idle(&mut self) {
         self.poll_queues
             .retain(|_, poll_queue| !poll_queue.waiting.is_empty() || poll_queue.read_state != ReadState::Idle);
-        self.by_connection.retain(|_, polls| *polls > 0);
+        self.count_by_connection.retain(|_, polls| *polls > 0);
         self.readers.retain(|_, topic_groups| {
             topic_groups.retain(|topic_group| self.poll_queues.contains_key(topic_group));
             !topic_groups.is_empty()
@@ -219,23 +219,23 @@ impl Polls {
     }
 
     /// Wakes the polls that read `stored_under`: a group and the physical topic, which may be a retry topic.
-    pub fn wake_reader_of(&mut self, stored_under: &TopicGroup) {
-        self.wake(stored_under);
-        if topic_name::is_retry(&stored_under.topic) {
-            self.wake(&subscribed_topic_group(stored_under));
+    pub fn wake_reader_of(&mut self, physical_topic_group: &TopicGroup) {
+        self.wake(physical_topic_group);
+        if topic_name::is_retry(&physical_topic_group.topic) {
+            self.wake(&subscribed_topic_group(physical_topic_group));
         }
     }
 
     /// Discards the result of any read in progress for `stored_under` (a group and a physical topic), and wakes its
     /// polls.
-    pub fn invalidate_read(&mut self, stored_under: &TopicGroup) {
+    pub fn invalidate_read(&mut self, physical_topic_group: &TopicGroup) {
         if let Some(poll_queue) = self
-            .get_mut(&subscribed_topic_group(stored_under))
+            .get_mut(&subscribed_topic_group(physical_topic_group))
             .filter(|candidate| candidate.read_state == ReadState::InProgress)
         {
             poll_queue.read_state = ReadState::Invalidated;
         }
-        self.wake_reader_of(stored_under);
+        self.wake_reader_of(physical_topic_group);
     }
 
     pub fn wake_overdue(&mut self, now: Moment) {
@@ -250,7 +250,7 @@ impl Polls {
         !self.woken.is_empty()
     }
 
-    pub fn next_woken(&mut self) -> Option<TopicGroup> {
+    pub fn pop_woken(&mut self) -> Option<TopicGroup> {
         let topic_group = self.woken.pop_front()?;
         self.woken_set.remove(&topic_group);
         Some(topic_group)
@@ -263,12 +263,12 @@ impl Polls {
 
 /// Maps a group and a physical topic to the group and the topic that its pops name. A retry topic maps to its original
 /// topic.
-pub(super) fn subscribed_topic_group(stored_under: &TopicGroup) -> TopicGroup {
-    match topic_name::is_retry(&stored_under.topic) {
+pub(super) fn subscribed_topic_group(physical_topic_group: &TopicGroup) -> TopicGroup {
+    match topic_name::is_retry(&physical_topic_group.topic) {
         true => TopicGroup {
-            topic: Source::popped_topic(&stored_under.topic, &stored_under.group).into(),
-            ..stored_under.clone()
+            topic: Source::popped_topic(&physical_topic_group.topic, &physical_topic_group.group).into(),
+            ..physical_topic_group.clone()
         },
-        false => stored_under.clone(),
+        false => physical_topic_group.clone(),
     }
 }

@@ -20,8 +20,8 @@ impl PopState {
         let oldest = service.leases.expired().next().and_then(|id| service.leases.get(id));
         Some(PopMetrics {
             checkpoints: service.leases.checkpoints().len(),
-            uncommitted: service.commits.pending_count(),
-            overdue: service.leases.expired().count(),
+            uncommitted_offsets: service.commit_rounds.pending_count(),
+            overdue_checkpoints: service.leases.expired().count(),
             overdue_millis: oldest.map_or(0, |checkpoint| now.since(checkpoint.key.visible_at()).max(0).unsigned_abs()),
         })
     }

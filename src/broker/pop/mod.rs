@@ -172,7 +172,7 @@ struct BrokerProgress {
     /// The commit log before this offset survives any crash or failover.
     durable_end: PhysicalOffset,
     /// Responses whose records end at or before this offset do not have to wait.
-    acknowledged_end: PhysicalOffset,
+    respondable_end: PhysicalOffset,
     /// Whether any response is waiting for durability. A response whose wait has timed out does not count.
     has_waiters: bool,
     /// All timer messages that were due by this time have been delivered to their topics.

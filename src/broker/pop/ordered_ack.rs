@@ -9,7 +9,7 @@
 use smallvec::smallvec;
 
 use super::Context;
-use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::revive_log_writer::AckOptions;
 use super::service::PopService;
 use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue, Lease};
@@ -46,7 +46,7 @@ impl PopService {
             start: offset,
             pop_time,
             invisible_time: 0,
-            revive_queue: NATIVE_REVIVE_QUEUE,
+            revive_queue: DEFAULT_REVIVE_QUEUE,
             ..existing.key.clone()
         };
         let checkpoint = Checkpoint {

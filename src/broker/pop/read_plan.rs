@@ -43,7 +43,7 @@ const IN_FLIGHT_MAX: usize = 100_000;
 const PERCENT_STEP: usize = 61;
 
 /// Returns whether a group has exceeded its limit of in-flight messages in a queue.
-pub(super) fn is_saturated(cursor: &Cursor, options: &config::Pop) -> bool {
+pub(super) fn is_over_in_flight_limit(cursor: &Cursor, options: &config::Pop) -> bool {
     cursor.in_flight() > if options.limits_in_flight { options.in_flight_threshold } else { IN_FLIGHT_MAX }
 }
 
@@ -55,7 +55,7 @@ impl PopService {
     pub fn serve_polls(&mut self, cx: &mut Context<'_>) {
         self.polls.wake_overdue(cx.turn.time.steady);
         while self.may_read()
-            && let Some(topic_group) = self.polls.next_woken()
+            && let Some(topic_group) = self.polls.pop_woken()
         {
             // A group with a read in progress is skipped. It is woken again when the read ends.
             if self.polls.get(&topic_group).is_some_and(|poll_queue| poll_queue.read_state == ReadState::Idle) {
@@ -76,7 +76,7 @@ impl PopService {
         };
         let mut read = ReadMessages::new(self.id, topic_group.clone());
         if !self.plan_duplicate_poll(&mut read) {
-            read.backlogs = self.backlogs(topic_group, &topic, &mut read.new_queues, cx);
+            read.backlogs = self.prepare_backlogs(topic_group, &topic, &mut read.new_queues, cx);
             // No poll gets an empty response until the group has a cursor in every queue.
             if read.new_queues.is_empty() {
                 self.plan_polls(&mut read, priority_percent(&topic, &group), cx);
@@ -130,7 +130,7 @@ impl PopService {
 
     /// Returns the queues that have messages for the group: those of the topic in id order, then those of its retry
     /// topics. Queues in which the group's initial offset has to be read from disk are added to `new_queues` instead.
-    fn backlogs(
+    fn prepare_backlogs(
         &mut self,
         topic_group: &TopicGroup,
         topic: &TopicConfig,
@@ -155,7 +155,7 @@ impl PopService {
             };
             for id in 0..queues {
                 queue.id = QueueId(id);
-                backlogs.extend(self.backlog(topic_group, &queue, new_queues, cx));
+                backlogs.extend(self.prepare_backlog(topic_group, &queue, new_queues, cx));
             }
             // In-flight messages are redelivered even if their queue has since been removed.
             let removed = self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queues);
@@ -167,7 +167,7 @@ impl PopService {
         backlogs
     }
 
-    fn backlog(
+    fn prepare_backlog(
         &mut self,
         topic_group: &TopicGroup,
         queue: &GroupQueue,
@@ -196,7 +196,7 @@ impl PopService {
             let from = cx.offsets.committed(&queue.topic_group, queue.id).unwrap_or_default().max(range.min);
             return (from < range.max).then(|| QueueBacklog::new(queue.clone(), is_retry, from..range.max));
         };
-        let end = if is_saturated(cursor, &cx.turn.config.pop) { cursor.next } else { range.max };
+        let end = if is_over_in_flight_limit(cursor, &cx.turn.config.pop) { cursor.next } else { range.max };
         self.backlog_until(topic_group, queue, end)
     }
 

@@ -172,7 +172,7 @@ impl Scan for ReadMessages {
         }
         let budget = FilterBudget::new(read_mode);
         let mut reader =
-            Reader { view, read_mode, budget, bytes: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
+            Reader { view, read_mode, budget, bytes_read: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
         let mut backlogs = self.backlogs.clone();
         let mut batches = Vec::with_capacity(self.plans.len());
         for PollPlan { poll, backlog_indexes, is_duplicate } in &self.plans {
@@ -227,7 +227,7 @@ struct Reader<'a> {
     view: &'a View,
     read_mode: ReadMode,
     budget: FilterBudget,
-    bytes: usize,
+    bytes_read: usize,
     scanned_messages: i64,
     /// The number of messages that the current poll may still take.
     messages_left: usize,
@@ -238,7 +238,7 @@ impl Reader<'_> {
     fn can_continue(&self) -> bool {
         self.messages_left > 0
             && self.response_bytes < RESPONSE_BYTES_MAX
-            && self.bytes < READ_BYTES_MAX
+            && self.bytes_read < READ_BYTES_MAX
             && self.scanned_messages < SCANNED_MESSAGES_MAX
             && !self.budget.is_spent()
     }
@@ -252,9 +252,9 @@ impl Reader<'_> {
                 backlog.retry_filter.is_none()
                     || RecordView::parse(record, BodyCrc::Trust).is_ok_and(|stored| backlog.accepts(&stored))
             };
-            match read_leased(self.view, &backlog.queue, &lease, self.read_mode)?.filter(is_wanted) {
+            match read_in_flight_message(self.view, &backlog.queue, &lease, self.read_mode)?.filter(is_wanted) {
                 Some(record) => {
-                    self.bytes += record.len();
+                    self.bytes_read += record.len();
                     self.add_message(PoppedMessage { lease, previous_checkpoint: Some(id), record }, &mut messages);
                 }
                 None => lost.push(lease.offset),
@@ -289,7 +289,7 @@ impl Reader<'_> {
             filter: if poll.tags == TagFilter::All { None } else { Some(&by_tags) },
         };
         let read = self.view.read(&request, self.read_mode)?;
-        self.bytes += read.bytes;
+        self.bytes_read += read.bytes;
         for record in read.messages {
             let Ok(stored) = RecordView::parse(&record, BodyCrc::Trust) else { continue };
             if !backlog.accepts(&stored) {
@@ -298,7 +298,9 @@ impl Reader<'_> {
             // After an offset reset, a message may be both in flight and unread.
             let is_taken = messages.iter().any(|message| message.lease.offset == stored.queue_offset);
             let next_offset = stored.queue_offset + 1;
-            if !is_taken && poll.filter.as_ref().map_or(Ok(true), |filter| self.budget.matches(filter, &stored))? {
+            if !is_taken
+                && poll.filter.as_ref().map_or(Ok(true), |filter| self.budget.evaluate_and_charge(filter, &stored))?
+            {
                 let lease =
                     Lease { offset: stored.queue_offset, physical_offset: stored.physical_offset, ..Lease::default() };
                 self.add_message(PoppedMessage { lease, previous_checkpoint: None, record }, messages);
@@ -319,7 +321,7 @@ impl Reader<'_> {
 }
 
 /// Reads the record of an in-flight message. Returns `None` if it has expired or is corrupt.
-pub(super) fn read_leased(
+pub(super) fn read_in_flight_message(
     view: &View,
     queue: &GroupQueue,
     lease: &Lease,

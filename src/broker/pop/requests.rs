@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::Context;
 use super::PopEffect;
 use super::long_poll::{Poll, PollKind};
-use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::{Client, RequestId, ok};
@@ -65,13 +65,19 @@ impl PopService {
             request::BATCH_ACK_MESSAGE => self.batch_ack(command, cx)?,
             request::CHANGE_MESSAGE_INVISIBLETIME => self.change_invisible_time(command, cx)?,
             request::POLLING_INFO => self.polling_info(command, cx)?,
-            _ => return self.poll(to, client, command, cx),
+            _ => return self.accept_poll(to, client, command, cx),
         };
         self.journal.responses.push((to, response));
         Ok(())
     }
 
-    fn poll(&mut self, to: RequestId, client: &Client, command: &Command, cx: &mut Context<'_>) -> Result<(), Error> {
+    fn accept_poll(
+        &mut self,
+        to: RequestId,
+        client: &Client,
+        command: &Command,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Error> {
         let (kind, header) = decode_as_pop(command)?;
         let (topic_group, topic, _) = check_readable(header.topic, header.consumer_group, cx)?;
         self.check_limits(&header, &topic_group)?;
@@ -224,7 +230,9 @@ fn parse_filters(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFi
         return Ok((TagFilter::All, None));
     };
     let by_properties = cx.turn.config.requests.property_filter;
-    if let Some(filter) = cx.filters.find(by_properties, header.exp_type.unwrap_or_default(), expression)? {
+    if let Some(filter) =
+        cx.filters.get_or_parse_filter(by_properties, header.exp_type.unwrap_or_default(), expression)?
+    {
         return Ok((TagFilter::All, Some(filter)));
     }
     let codes =
@@ -234,7 +242,7 @@ fn parse_filters(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFi
 
 /// Returns the header fields that every pop response carries.
 pub(super) fn pop_header(poll: &Poll, pop_time: Millis) -> PopResponse<'static> {
-    let revive_qid = if poll.is_ordered { ORDERED_REVIVE_QUEUE } else { NATIVE_REVIVE_QUEUE };
+    let revive_qid = if poll.is_ordered { ORDERED_REVIVE_QUEUE } else { DEFAULT_REVIVE_QUEUE };
     PopResponse { pop_time, invisible_time: poll.invisible_time, revive_qid, ..PopResponse::default() }
 }
 

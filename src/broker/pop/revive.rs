@@ -13,7 +13,7 @@ use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
 use super::PopEffect;
-use super::reader::read_leased;
+use super::reader::read_in_flight_message;
 use super::service::{PopService, RETRY_MILLIS};
 use super::timer_records::to_timer_message;
 use super::{AppendPurpose, BrokerProgress, Context, PopScanResult, ScanOutput};
@@ -55,7 +55,7 @@ pub(super) struct MessageToCopy {
 #[derive(Debug, Default)]
 pub(super) struct ReviveState {
     is_reading: bool,
-    not_before: Moment,
+    next_read_at: Moment,
     to_copy: Vec<MessageToCopy>,
     /// The lease table reflects all acks whose timers were due by this time.
     pub acks_complete_until: Millis,
@@ -74,14 +74,14 @@ impl ReviveState {
             Ok(to_copy) => self.to_copy = to_copy,
             Err(reason) => {
                 tracing::warn!(broker = %turn.identity, reason, "cannot read in-flight POP messages to copy them; will retry");
-                self.not_before = turn.time.steady.plus(RETRY_MILLIS);
+                self.next_read_at = turn.time.steady.plus(RETRY_MILLIS);
             }
         }
     }
 
     pub fn next_deadline(&self, leases: &LeaseTable) -> Option<Moment> {
         let has_work = leases.expired().next().is_some() || !self.near_retention.is_empty();
-        (has_work && !self.is_reading).then_some(self.not_before)
+        (has_work && !self.is_reading).then_some(self.next_read_at)
     }
 }
 
@@ -95,7 +95,7 @@ impl PopService {
             // The deadline has passed on the monotonic clock, but the wall clock may have been set back.
             let acks_until = acks_until.map(|until| until.min(cx.turn.time.wall));
             let stays_in_queue = key.is_ordered || !self.can_write;
-            if self.can_write && acks_until.is_some_and(|until| !self.has_all_acks_until(until, progress)) {
+            if self.can_write && acks_until.is_some_and(|until| !self.check_acks_read_until(until, progress)) {
                 self.leases.update(id, |checkpoint| checkpoint.phase = Phase::Invisible(now.plus(RECHECK_MILLIS)));
             } else if stays_in_queue {
                 self.make_visible(id);
@@ -107,7 +107,7 @@ impl PopService {
 
     /// Returns whether the lease table reflects all acks whose timers were due by `until`. Also advances
     /// `acks_complete_until`, by setting and checking `barrier`.
-    pub fn has_all_acks_until(&mut self, until: Millis, progress: BrokerProgress) -> bool {
+    pub fn check_acks_read_until(&mut self, until: Millis, progress: BrokerProgress) -> bool {
         let ReviveState { acks_complete_until, barrier, .. } = &mut self.revive_state;
         if barrier.is_none() && *acks_complete_until < until && until <= progress.timers_fired_until {
             *barrier = Some((progress.timers_fired_until, self.revive_log.ends()));
@@ -137,11 +137,11 @@ impl PopService {
         if !self.can_write
             || self.is_stopping
             || self.revive_state.is_reading
-            || cx.turn.time.steady < self.revive_state.not_before
+            || cx.turn.time.steady < self.revive_state.next_read_at
         {
             return;
         }
-        let expiring_before = self.find_near_retention(cx.turn);
+        let expiring_before = self.refresh_near_retention(cx.turn);
         let mut wanted = Vec::new();
         let near_retention = self.revive_state.near_retention.iter().map(|id| (*id, false));
         for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(near_retention) {
@@ -166,7 +166,7 @@ impl PopService {
     }
 
     /// Updates `near_retention`, and returns the commit log offset before which retention is about to delete files.
-    fn find_near_retention(&mut self, turn: &Turn) -> PhysicalOffset {
+    fn refresh_near_retention(&mut self, turn: &Turn) -> PhysicalOffset {
         let expiring_before = turn.view.expiring_before().unwrap_or_default();
         let is_near_retention = |id: &CheckpointId| {
             self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < expiring_before)
@@ -198,7 +198,7 @@ impl PopService {
         };
         if checkpoint.phase != Phase::Expired {
             copy.properties = properties_text.into();
-            return cx.effects.push(self.append(smallvec![copy], AppendPurpose::KeptCopy { id, lease }));
+            return cx.effects.push(self.append_effect(smallvec![copy], AppendPurpose::KeptCopy { id, lease }));
         }
         let Some(destination) = retry_queue(&queue, cx) else { return self.make_visible(id) };
         let key = &checkpoint.key;
@@ -212,13 +212,13 @@ impl PopService {
         ((copy.topic, copy.queue), copy.properties) = (destination, properties_text.into());
         let attempts = lease.redeliveries.saturating_add((!checkpoint.is_suspended).into());
         copy.reconsume_times = copy.reconsume_times.saturating_add(attempts);
-        let (writer, topic) = (self.writer(cx.turn), Arc::clone(&copy.topic));
+        let (writer, topic) = (self.record_builder(cx.turn), Arc::clone(&copy.topic));
         let mut records: SmallVec<_> =
             smallvec![writer.revive_marker(key, lease.offset), copy, writer.ack(key, &[lease.offset])];
         if records::has_long_invisible_time(key) {
             records.extend(to_timer_message(cx.turn, key, writer.timed_ack(key, &[lease.offset])));
         }
-        cx.effects.push(self.append(records, AppendPurpose::RetryCopy { id, lease, topic }));
+        cx.effects.push(self.append_effect(records, AppendPurpose::RetryCopy { id, lease, topic }));
     }
 
     /// Handles the result of copying a message to the retry topic `topic`. If the append failed, the message is
@@ -237,7 +237,7 @@ impl PopService {
         cx.stats.put(cx.turn.time.steady, topic, None, 1, bytes.unsigned_abs());
         cx.stats.record_revive(&queue.topic_group);
         self.leases.release(&queue, lease.offset);
-        self.commits.on_message_copied(self.leases.cursor_mut(&queue), lease.physical_offset);
+        self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);
         self.on_cursor_moved(&queue, cx);
         self.polls.wake_reader_of(&queue.topic_group);
     }
@@ -255,7 +255,7 @@ impl PopService {
             Ok(appended) => appended,
             Err(error) => {
                 tracing::warn!(broker = %cx.turn.identity, topic_group = %queue.topic_group, %error, "cannot copy an in-flight POP message out of an expiring commit log file; will retry");
-                self.revive_state.not_before = cx.turn.time.steady.plus(RETRY_MILLIS);
+                self.revive_state.next_read_at = cx.turn.time.steady.plus(RETRY_MILLIS);
                 return;
             }
         };
@@ -264,7 +264,7 @@ impl PopService {
                 (existing.kept_offset, existing.physical_offset) = (Some(appended.queue_offset), appended.physical[0]);
             }
         });
-        self.commits.on_message_copied(self.leases.cursor_mut(&queue), lease.physical_offset);
+        self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);
         self.rewrite_checkpoint(id);
     }
 }
@@ -329,7 +329,7 @@ impl Scan for ReadMessagesToCopy {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         let (mut to_copy, mut bytes) = (Vec::new(), 0);
         for wanted in &self.wanted {
-            let record = read_leased(view, &wanted.queue, &wanted.lease, read_mode)?;
+            let record = read_in_flight_message(view, &wanted.queue, &wanted.lease, read_mode)?;
             bytes += record.as_ref().map_or(0, Bytes::len);
             to_copy.push(MessageToCopy { record, ..wanted.clone() });
             if bytes >= COPIED_BYTES_MAX {

@@ -22,7 +22,7 @@ use crate::store::{Arrival, ReadError, ReadMode, ScanLimit, View};
 
 /// The revive queue to which mqcontainer writes all new checkpoints. A single queue gives them a total order. Java uses
 /// `reviveQueueNum` queues.
-pub(super) const NATIVE_REVIVE_QUEUE: QueueId = QueueId(0);
+pub(super) const DEFAULT_REVIVE_QUEUE: QueueId = QueueId(0);
 
 /// The number of revive queue ids that are checked for records.
 pub(super) const REVIVE_QUEUES_MAX: i32 = 256;
@@ -48,7 +48,7 @@ pub(super) struct ReviveLog {
     /// For each topic, the highest commit log offset of a message in the checkpoints of the initial replay.
     newest_popped: BTreeMap<Arc<str>, PhysicalOffset>,
     is_reading: bool,
-    not_before: Moment,
+    next_read_at: Moment,
     /// Whether the committed offsets of the revive topic may be able to advance.
     pub needs_commit: bool,
 }
@@ -64,7 +64,7 @@ impl ReviveLog {
             awaited_dispatch: Some(if turn.is_slave() { turn.view.dispatched() } else { turn.view.log_range().1 }),
             newest_popped: BTreeMap::new(),
             is_reading: false,
-            not_before: Moment(0),
+            next_read_at: Moment(0),
             needs_commit: false,
         }
     }
@@ -115,12 +115,13 @@ impl ReviveLog {
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        (!self.is_reading && self.awaited_dispatch.is_none() && self.most_unread().is_some()).then_some(self.not_before)
+        (!self.is_reading && self.awaited_dispatch.is_none() && self.most_unread().is_some())
+            .then_some(self.next_read_at)
     }
 
     /// Returns the lowest offset that is still needed in each revive queue, and clears `needs_commit`, because the
     /// caller commits these offsets.
-    pub fn replay_starts(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
+    pub fn take_replay_starts(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
         self.needs_commit = false;
         let replay_start = |queue, progress: &QueueProgress| {
             leases.oldest_in_revive_queue(queue).map_or(progress.next, |(offset, _)| offset)
@@ -138,8 +139,8 @@ impl ReviveLog {
 
     /// Returns whether the revive queue that mqcontainer writes to has records after its committed offset.
     pub fn has_unfinished(&self, view: &View, offsets: &ConsumerOffsets) -> bool {
-        self.committed_replay_start(NATIVE_REVIVE_QUEUE, offsets)
-            < view.queue_range(&self.topic_group.topic, NATIVE_REVIVE_QUEUE).max
+        self.committed_replay_start(DEFAULT_REVIVE_QUEUE, offsets)
+            < view.queue_range(&self.topic_group.topic, DEFAULT_REVIVE_QUEUE).max
     }
 
     fn committed_replay_start(&self, queue: QueueId, offsets: &ConsumerOffsets) -> QueueOffset {
@@ -182,7 +183,7 @@ impl PopService {
         }
         if self.revive_log.awaited_dispatch.is_some()
             || self.revive_log.is_reading
-            || cx.turn.time.steady < self.revive_log.not_before
+            || cx.turn.time.steady < self.revive_log.next_read_at
         {
             return;
         }
@@ -204,7 +205,7 @@ impl PopService {
         }
         let progress = self.revive_log.queues.entry(queue).or_default();
         if next <= progress.next {
-            self.revive_log.not_before = cx.turn.time.steady.plus(RETRY_MILLIS);
+            self.revive_log.next_read_at = cx.turn.time.steady.plus(RETRY_MILLIS);
         }
         progress.next = progress.next.max(next);
         (self.revive_log.is_reading, self.revive_log.needs_commit) = (false, true);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use smallvec::{SmallVec, smallvec};
 
 use super::PopEffect;
-use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use super::timer_records::to_timer_message;
 use super::{AppendPurpose, Context, PopAppendTag};
@@ -110,7 +110,7 @@ impl PopService {
     pub fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
         checkpoint.leases.iter().for_each(|lease| self.release(&checkpoint.key.queue, lease.offset));
         match self.can_write {
-            true => checkpoint.set_revive_position(self.revive_log.next_offset(NATIVE_REVIVE_QUEUE)),
+            true => checkpoint.set_revive_position(self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)),
             false => checkpoint.pins_offset = true,
         }
         let id = self.leases.insert(checkpoint);
@@ -140,10 +140,10 @@ impl PopService {
 
     pub fn rewrite_old_checkpoints(&mut self) {
         let live_checkpoints = self.leases.checkpoints().len() as i64;
-        let before = self.revive_log.next_offset(NATIVE_REVIVE_QUEUE)
+        let before = self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)
             + -(REPLAY_RECORDS_BASE + RECORDS_PER_CHECKPOINT * live_checkpoints);
         for _ in 0..REWRITES_MAX {
-            match self.leases.oldest_in_revive_queue(NATIVE_REVIVE_QUEUE) {
+            match self.leases.oldest_in_revive_queue(DEFAULT_REVIVE_QUEUE) {
                 Some((offset, id)) if self.can_write && offset < before => self.rewrite_checkpoint(id),
                 _ => break,
             }
@@ -163,16 +163,16 @@ impl PopService {
         while let Some(record) = records.next() {
             let responses = if records.len() == 0 { std::mem::take(&mut self.journal.responses) } else { Vec::new() };
             let queue = (record.topic == *self.revive_log.topic()).then_some(record.queue);
-            cx.effects.push(self.append(smallvec![record], AppendPurpose::Record { queue, responses }));
+            cx.effects.push(self.append_effect(smallvec![record], AppendPurpose::Record { queue, responses }));
         }
     }
 
     /// Builds the journal's records, checkpoints before acks. A change of invisible time writes one of each, and the
     /// message must stay in flight if the commit log ends between the two.
     fn build_records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
-        let writer = self.writer(cx.turn);
+        let writer = self.record_builder(cx.turn);
         let mut records: Vec<_> =
-            self.journal.resets.iter().map(|queue| writer.reset(NATIVE_REVIVE_QUEUE, queue)).collect();
+            self.journal.resets.iter().map(|queue| writer.reset(DEFAULT_REVIVE_QUEUE, queue)).collect();
         for (checkpoint, is_new, next) in self.unwritten_checkpoints().into_iter().rev() {
             records.push(writer.checkpoint(checkpoint, next));
             if !checkpoint.is_ack_deferred {
@@ -214,7 +214,7 @@ impl PopService {
         with_next.collect()
     }
 
-    pub fn writer<'a>(&'a self, turn: &'a Turn) -> RecordBuilder<'a> {
+    pub fn record_builder<'a>(&'a self, turn: &'a Turn) -> RecordBuilder<'a> {
         RecordBuilder {
             topic: self.revive_log.topic(),
             broker_name: &turn.identity.name,
@@ -224,7 +224,7 @@ impl PopService {
         }
     }
 
-    pub fn append(&self, messages: SmallVec<[NewMessage; 1]>, purpose: AppendPurpose) -> PopEffect {
+    pub fn append_effect(&self, messages: SmallVec<[NewMessage; 1]>, purpose: AppendPurpose) -> PopEffect {
         PopEffect::Append { messages: Append { messages }, tag: PopAppendTag { service_id: self.id, purpose } }
     }
 }

@@ -57,7 +57,7 @@ pub(super) struct PopService {
     pub congested: BTreeMap<ConnectionId, BTreeSet<TopicGroup>>,
     pub revive_log: ReviveLog,
     pub journal: Journal,
-    pub commits: OffsetCommits,
+    pub commit_rounds: OffsetCommits,
     pub revive_state: ReviveState,
     pub timer_records: TimerRecords,
     /// The earliest time for the next warning about a late poll.
@@ -82,7 +82,7 @@ impl PopService {
             congested: BTreeMap::new(),
             revive_log: ReviveLog::new(cx.turn),
             journal: Journal::default(),
-            commits: OffsetCommits::default(),
+            commit_rounds: OffsetCommits::default(),
             revive_state: ReviveState::default(),
             timer_records: TimerRecords::default(),
             next_late_warning: cx.turn.time.steady,
@@ -126,7 +126,7 @@ impl PopService {
             self.apply_admin_change(&change, cx);
         }
         self.finish_commit_round(progress, cx);
-        self.journal.on_responses_sent(if progress.has_waiters { progress.acknowledged_end } else { self.journal.end });
+        self.journal.on_responses_sent(if progress.has_waiters { progress.respondable_end } else { self.journal.end });
         for read_result in std::mem::take(&mut self.read_results) {
             self.deliver(read_result, cx);
         }
@@ -155,7 +155,7 @@ impl PopService {
         let has_polls = self.polls.has_woken() && self.may_read();
         let deadlines = [
             (has_polls || !self.journal.is_empty()).then_some(Moment(0)),
-            (self.commits.is_round_in_progress() || self.needs_commit_round()).then_some(self.next_commit_round),
+            (self.commit_rounds.is_round_in_progress() || self.needs_commit_round()).then_some(self.next_commit_round),
             self.revive_log.next_deadline(),
             self.polls.next_deadline(),
             self.leases.next_to_expire().map(|(until, _)| until),
@@ -165,7 +165,7 @@ impl PopService {
     }
 
     fn needs_commit_round(&self) -> bool {
-        self.commits.has_changes() || self.revive_log.needs_commit || self.timer_records.has_early_acks()
+        self.commit_rounds.has_changes() || self.revive_log.needs_commit || self.timer_records.has_early_acks()
     }
 
     fn begin_commit_round(&mut self, progress: BrokerProgress, cx: &Context<'_>) {
@@ -173,22 +173,22 @@ impl PopService {
         if is_time {
             self.next_commit_round = cx.turn.time.steady.plus(COMMIT_INTERVAL_MILLIS);
         }
-        if self.needs_commit_round() && (self.is_stopping || is_time && !self.commits.is_round_in_progress()) {
+        if self.needs_commit_round() && (self.is_stopping || is_time && !self.commit_rounds.is_round_in_progress()) {
             self.rewrite_old_checkpoints();
             self.forget_early_acks(progress);
-            let mut replay_starts = self.revive_log.replay_starts(&self.leases);
+            let mut replay_starts = self.revive_log.take_replay_starts(&self.leases);
             self.timer_records.lower_replay_starts(&mut replay_starts);
-            self.commits.begin(&self.leases, replay_starts);
+            self.commit_rounds.begin(&self.leases, replay_starts);
         }
     }
 
     fn finish_commit_round(&mut self, progress: BrokerProgress, cx: &mut Context<'_>) {
-        if !self.commits.is_round_in_progress() {
+        if !self.commit_rounds.is_round_in_progress() {
             return;
         }
         // A broker that is shutting down flushes everything that it has written.
         let durable_end = if self.is_stopping { cx.turn.view.dispatched() } else { progress.durable_end };
-        let Some(round) = self.commits.finish(cx.turn.view.log_range().1, durable_end) else { return };
+        let Some(round) = self.commit_rounds.finish(cx.turn.view.log_range().1, durable_end) else { return };
         for (queue, position) in round.offsets {
             let cursor = self.leases.cursor_mut(&queue);
             if !offset_commit::commit(cx.turn.time.wall, &queue, position, cursor, cx.offsets) {

@@ -25,7 +25,7 @@ use crate::store::NewMessage;
 const EARLY_ACKS_MAX: usize = 262_144;
 
 /// Maximum number of messages for which the end of a checkpoint from an earlier run of the service is remembered.
-const FINISHED_MAX: usize = 100_000;
+const FINISHED_MESSAGES_MAX: usize = 100_000;
 
 /// How long after the end of its invisible time a Java broker's checkpoint may still arrive from a timer.
 const LATE_TIMER_MILLIS: i64 = 60_000;
@@ -58,7 +58,7 @@ impl TimerRecords {
     /// Remembers that a checkpoint from before this run of the service has ended for a message, so that neither its
     /// receipt handle nor its timer twin puts the message in flight again.
     pub fn mark_finished(&mut self, key: &CheckpointKey, offset: QueueOffset) {
-        if self.finished.len() < FINISHED_MAX {
+        if self.finished.len() < FINISHED_MESSAGES_MAX {
             let latest = self.finished.entry((key.queue.clone(), offset)).or_insert(key.pop_time);
             *latest = key.pop_time.max(*latest);
         }
@@ -117,7 +117,7 @@ impl PopService {
         else {
             return;
         };
-        if self.has_all_acks_until(oldest, progress) {
+        if self.check_acks_read_until(oldest, progress) {
             let complete_until = self.revive_state.acks_complete_until;
             self.timer_records.early_acks.retain(|_, timer_origin| timer_origin.stored_at > complete_until);
             self.timer_records.has_overflowed &= self.timer_records.has_early_acks();

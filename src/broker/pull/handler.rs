@@ -63,7 +63,7 @@ const MASTER_ID: i64 = BrokerId::MASTER.0;
 
 impl Core {
     /// Validates a pull and schedules the read of its queue.
-    pub(in crate::broker) fn pull(
+    pub(in crate::broker) fn handle_pull(
         &mut self,
         now: Millis,
         to: RequestId,
@@ -87,7 +87,7 @@ impl Core {
         }
         let (tags, filter) = self.resolve_subscription(client, &header, &group, &settings)?;
         let hold_until = hold_until(&self.turn, &header);
-        let until = hold_until.unwrap_or_else(|| self.turn.time.steady.plus(sql::UNSUSPENDED_SEARCH_MILLIS));
+        let until = hold_until.unwrap_or_else(|| self.turn.time.steady.plus(sql::SHORT_POLL_SEARCH_MILLIS));
         let pair = TopicGroup { topic, group };
         let retry_filter = retry::retry_filter_for(&self.metadata, &self.consumption.offsets, &pair);
         let TopicGroup { topic, group } = pair;
@@ -101,11 +101,11 @@ impl Core {
             from: header.queue_offset,
             messages_max: usize::try_from(header.max_msg_nums.clamp(1, MESSAGES_MAX)).unwrap_or(1),
             tags,
-            search: filter.map(|filter| SqlSearch::new(filter, until)),
+            sql_search: filter.map(|filter| SqlSearch::new(filter, until)),
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
-            suggestion: suggestion_for(&self.ha, &self.turn, &settings),
+            suggestion: broker_suggestion(&self.ha, &self.turn, &settings),
         });
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
             self.consumption.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
@@ -130,7 +130,7 @@ impl Core {
         let kind = header.expression_type.unwrap_or_default();
         if header.sys_flag & sys_flag::pull::SUBSCRIPTION != 0 {
             let expression = header.subscription.unwrap_or_default();
-            if let Some(filter) = self.consumption.filters.find(is_sql_enabled, kind, expression)? {
+            if let Some(filter) = self.consumption.filters.get_or_parse_filter(is_sql_enabled, kind, expression)? {
                 return Ok((TagFilter::All, Some(filter)));
             }
             let codes = filter::tag_codes(expression)
@@ -159,16 +159,19 @@ impl Core {
             if within_grace_period || (is_sql_enabled && !filter::is_tag_type(Some(kind))) {
                 return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
             }
-            self.consumption.filters.find(is_sql_enabled, kind, "")?;
+            self.consumption.filters.get_or_parse_filter(is_sql_enabled, kind, "")?;
             return Ok((TagFilter::All, None));
         }
-        let filter =
-            self.consumption.filters.find(is_sql_enabled, &subscription.expression_type, &subscription.sub_string);
+        let filter = self.consumption.filters.get_or_parse_filter(
+            is_sql_enabled,
+            &subscription.expression_type,
+            &subscription.sub_string,
+        );
         let filter = filter.map_err(|error| match error {
             Error::SubscriptionIllegal { reason } => Error::FilterNotExist { reason },
             error => error,
         })?;
-        Ok(if filter.is_some() { (TagFilter::All, filter) } else { (tags_of(subscription), None) })
+        Ok(if filter.is_some() { (TagFilter::All, filter) } else { (tag_filter_of(subscription), None) })
     }
 }
 
@@ -193,7 +196,7 @@ impl Leadership {
 
 /// Decides which broker the consumer should pull from next. Java's BrokerContainer never directs a consumer to a slave;
 /// mqcontainer does, like a standalone Java broker.
-fn suggestion_for(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConfig) -> BrokerSuggestion {
+fn broker_suggestion(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConfig) -> BrokerSuggestion {
     let (hot_broker, cold_broker) = match turn.config.requests.slave_read {
         true => (settings.broker_id, settings.which_broker_when_consume_slowly),
         false => (MASTER_ID, MASTER_ID),
@@ -258,9 +261,9 @@ pub(in crate::broker) fn on_empty_pull(
     // offset.
     pull.suggestion.may_lag |= leadership.may_lag(turn);
     let is_at_end = read.status == GetStatus::OffsetOverflowOne;
-    if let Some(search) = &mut pull.search
+    if let Some(search) = &mut pull.sql_search
         && read.status == GetStatus::NoMatchedMessage
-        && search.skip(turn.time.steady, read.next - pull.from)
+        && search.record_skipped(turn.time.steady, read.next - pull.from)
     {
         pull.from = read.next;
         actions.push(Action::Pull { pull });
@@ -269,7 +272,7 @@ pub(in crate::broker) fn on_empty_pull(
     stats.pulls_missed.add(turn.time.steady, 1);
     let may_hold = pull.hold_until.is_some() && PullOutcome::from_read(&pull, read).code == response::PULL_NOT_FOUND;
     if !may_hold {
-        let has_skipped = is_at_end && pull.search.as_ref().is_some_and(SqlSearch::has_skipped);
+        let has_skipped = is_at_end && pull.sql_search.as_ref().is_some_and(SqlSearch::has_skipped);
         let status = if has_skipped { GetStatus::NoMatchedMessage } else { read.status };
         let read = ReadResult { status, ..read.clone() };
         actions.push(Action::Reply { to: pull.to, response: pull_response(&pull, &read, Bytes::new()) });
@@ -280,7 +283,7 @@ pub(in crate::broker) fn on_empty_pull(
     let range = turn.view.queue_range(&pull.topic, pull.queue);
     if (range.min.0..range.max.0).contains(&pull.from.0) {
         // An SQL92 pull at the end of the queue may still be held afterwards, since the new message may not match.
-        pull.hold_until.take_if(|_| pull.search.is_none() || !is_at_end);
+        pull.hold_until.take_if(|_| pull.sql_search.is_none() || !is_at_end);
         actions.push(Action::Pull { pull });
         return;
     }
@@ -313,7 +316,7 @@ fn empty_response(turn: &Turn, pull: &Pull, code: i32, status: &str, next: Queue
 }
 
 /// Returns the tag filter of a subscription that was registered by a heartbeat.
-fn tags_of(subscription: &SubscriptionData) -> TagFilter {
+fn tag_filter_of(subscription: &SubscriptionData) -> TagFilter {
     if subscription.class_filter_mode || filter::is_all(&subscription.sub_string) {
         return TagFilter::All;
     }
@@ -440,7 +443,7 @@ mod tests {
             from: QueueOffset(5),
             messages_max: 1,
             tags: TagFilter::All,
-            search: None,
+            sql_search: None,
             retry_filter: None,
             hold_until: None,
             topic_sys_flag: 0,
@@ -485,7 +488,11 @@ mod tests {
         let (mut broker, mut actions) = (TestBroker::new(), Vec::new());
         let (core, zero) = (&mut broker.machine.core, QueueOffset(0));
         (core.ha.log, _) = crate::quorum::testing::single_voter_leader(broker.now.steady);
-        core.raft_event(broker.now.wall, crate::raft::Event::DiskFailed { reason: String::new() }, &mut Vec::new());
+        core.handle_raft_event(
+            broker.now.wall,
+            crate::raft::Event::DiskFailed { reason: String::new() },
+            &mut Vec::new(),
+        );
         let status = GetStatus::NoMessageInQueue;
         let read =
             ReadResult { status, next: zero, min: zero, max: zero, messages: Vec::new(), bytes: 0, is_cold: false };
@@ -527,7 +534,7 @@ mod tests {
     fn the_suggested_broker_follows_the_configuration() {
         let check = |lines: &str, expected: (i64, i64, bool)| {
             let core = TestBroker::with_config(lines).machine.core;
-            let suggestion = suggestion_for(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
+            let suggestion = broker_suggestion(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
             assert_eq!((suggestion.hot_read_broker, suggestion.cold_read_broker, suggestion.slave.is_some()), expected);
         };
         check("", (0, 0, false));

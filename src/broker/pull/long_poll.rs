@@ -44,7 +44,7 @@ pub struct Pull {
     /// The subscription's tag filter.
     pub tags: TagFilter,
     /// The SQL92 filter and its search progress, if the subscription filters by properties.
-    pub search: Option<SqlSearch>,
+    pub sql_search: Option<SqlSearch>,
     /// Set when the topic is a retry topic of the group.
     pub retry_filter: Option<Arc<RetryFilter>>,
     /// The long-poll deadline, or `None` if the pull may not be held, or not held again.
@@ -108,7 +108,13 @@ impl PendingPulls {
     }
 
     /// Releases the pulls that wait on a new message's queue and match its tag.
-    pub fn wake(&mut self, topic: &Arc<str>, queue: QueueId, offset: QueueOffset, tags_code: i64) -> Vec<Pull> {
+    pub fn release_matching(
+        &mut self,
+        topic: &Arc<str>,
+        queue: QueueId,
+        offset: QueueOffset,
+        tags_code: i64,
+    ) -> Vec<Pull> {
         let Some(waiting) = self.by_queue.get(&(Arc::clone(topic), queue)) else { return Vec::new() };
         let wanted =
             |id: &&RequestId| self.held.get(id).is_some_and(|pull| offset >= pull.from && pull.tags.matches(tags_code));
@@ -121,7 +127,7 @@ impl PendingPulls {
     fn release_on_arrival(&mut self, id: RequestId) -> Option<Pull> {
         let deadline = self.held.get(&id)?.hold_until;
         let pull = self.release(id)?;
-        Some(Pull { hold_until: deadline.filter(|_| pull.search.is_some()), ..pull })
+        Some(Pull { hold_until: deadline.filter(|_| pull.sql_search.is_some()), ..pull })
     }
 
     /// Releases the pulls whose deadline has passed.
@@ -204,7 +210,7 @@ mod tests {
             from: QueueOffset(from),
             messages_max: 32,
             tags,
-            search: None,
+            sql_search: None,
             retry_filter: None,
             hold_until: Some(Moment(until)),
             topic_sys_flag: 0,
@@ -235,9 +241,9 @@ mod tests {
     fn a_new_message_wakes_matching_pulls() {
         let mut pending = four_held_pulls();
         let topic: Arc<str> = "t".into();
-        assert_eq!(ids(pending.wake(&topic, QueueId(1), QueueOffset(9), 7)), [] as [u64; 0]);
-        assert_eq!(ids(pending.wake(&topic, QueueId(0), QueueOffset(5), 8)), [1]);
-        assert_eq!(ids(pending.wake(&topic, QueueId(0), QueueOffset(9), 7)), [2, 3]);
+        assert_eq!(ids(pending.release_matching(&topic, QueueId(1), QueueOffset(9), 7)), [] as [u64; 0]);
+        assert_eq!(ids(pending.release_matching(&topic, QueueId(0), QueueOffset(5), 8)), [1]);
+        assert_eq!(ids(pending.release_matching(&topic, QueueId(0), QueueOffset(9), 7)), [2, 3]);
         assert_eq!(pending.len(), 1);
         assert_eq!(pending.by_queue.len(), 1);
     }

@@ -35,8 +35,11 @@ fn pull_fields<'a>(topic: &'a str, queue: &'a str, from: &'a str, sys_flag: &'a 
     ]
 }
 
-fn changed<'a>(mut fields: Vec<(&'a str, &'a str)>, changes: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
-    fields.retain(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
+fn with_changed_fields<'a>(
+    mut fields: Vec<(&'a str, &'a str)>,
+    changes: &[(&'a str, &'a str)],
+) -> Vec<(&'a str, &'a str)> {
+    fields.retain(|(name, _)| changes.iter().all(|(with_changed_fields, _)| with_changed_fields != name));
     fields.extend(changes);
     fields
 }
@@ -59,7 +62,7 @@ fn pulls_are_validated_in_the_same_order_as_in_java() {
     broker.create_topic("u");
     broker.call(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], r#"{"groupName":"off","consumeEnable":false}"#);
     let mut check = |changes: &[(&str, &str)], code: i32, forbidden: Option<&str>| {
-        let response = broker.call(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), changes), "");
+        let response = broker.call(PULL_MESSAGE, &with_changed_fields(pull_fields("t", "0", "0", "0"), changes), "");
         assert_eq!(
             (response.code, response.ext.get("forbiddenType")),
             (code, forbidden),
@@ -89,7 +92,7 @@ fn a_newer_subscription_is_rejected_only_shortly_after_a_heartbeat() {
     let mut check = |elapsed_millis: i64, version: &str, kind: &str, code: i32| {
         broker.advance_millis(elapsed_millis);
         let changes = [("subVersion", version), ("expressionType", kind)];
-        let response = broker.call(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
+        let response = broker.call(PULL_MESSAGE, &with_changed_fields(pull_fields("t", "0", "0", "0"), &changes), "");
         assert_eq!(response.code, code, "{:?}", response.remark);
     };
     check(0, "2", "TAG", 25);
@@ -167,7 +170,7 @@ fn broker_with_sql_filter(expression: &str) -> (TestBroker, impl Fn(&mut TestBro
     broker.call(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
     let pull = |broker: &mut TestBroker, from: &str| {
         let changes = [("subVersion", "1"), ("expressionType", "SQL92")];
-        broker.send(command(PULL_MESSAGE, &changed(pull_fields("t", "0", from, "2"), &changes), ""))
+        broker.send(command(PULL_MESSAGE, &with_changed_fields(pull_fields("t", "0", from, "2"), &changes), ""))
     };
     (broker, pull)
 }
@@ -212,7 +215,7 @@ fn an_sql_pull_skips_a_limited_number_of_messages() {
     for _ in 0..80 {
         batch::encode(&BatchMessage { flag: 0, body: b"", properties: b"" }, &mut messages).unwrap();
     }
-    let fields = changed(send_fields("t", "0", ""), &[("m", "true")]);
+    let fields = with_changed_fields(send_fields("t", "0", ""), &[("m", "true")]);
     for _ in 0..=sql::SKIPPED_MESSAGES_MAX / 80 {
         let id = broker.send(command(SEND_BATCH_MESSAGE, &fields, messages.clone()));
         assert_eq!(broker.take_response(id).unwrap().code, 0);
@@ -229,7 +232,7 @@ fn a_subscription_with_a_wrong_or_unknown_expression_gets_nothing() {
     let (code, remark, _) = response_parts(&broker.take_response(id).unwrap());
     assert!(code == 27 && remark.contains("at the end of the expression"), "{code} {remark}");
     let mut check = |changes: &[(&str, &str)], code: i32| {
-        let response = broker.call(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "4"), changes), "");
+        let response = broker.call(PULL_MESSAGE, &with_changed_fields(pull_fields("t", "0", "0", "4"), changes), "");
         assert_eq!(response.code, code, "{changes:?} {:?}", response.remark);
     };
     check(&[("expressionType", "SQL92"), ("subscription", "a = 5")], 0);
@@ -238,7 +241,7 @@ fn a_subscription_with_a_wrong_or_unknown_expression_gets_nothing() {
     // The pull is rejected because the broker only receives the newer expression with the next heartbeat.
     broker.advance_millis(1_000);
     let changes = [("expressionType", "SQL92"), ("subVersion", "2")];
-    let response = broker.call(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
+    let response = broker.call(PULL_MESSAGE, &with_changed_fields(pull_fields("t", "0", "0", "0"), &changes), "");
     assert_eq!(response.code, 25, "{:?}", response.remark);
 }
 

@@ -3,7 +3,7 @@
 //! `to` is the request to respond to. `turn` is the context that all handlers share: time, configuration, role and a
 //! view of the store.
 
-use crate::broker::admin::handler::cleanup::{clean, clean_unused_topics};
+use crate::broker::admin::handler::cleanup::{clean_unused_topics, schedule_cleanup};
 use crate::broker::clients::handler::broker_to_client::{consume_directly, consumer_status, forward_running_info};
 use crate::broker::engine::action::{Action, CleanupTarget};
 use crate::broker::engine::core::Core;
@@ -67,8 +67,8 @@ impl Core {
             request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),
             request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache(&self.turn).into()),
             request::GET_BROKER_CONFIG => Ok(self.get_config().into()),
-            request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(clean(&self.turn, CleanupTarget::Queues, actions)),
-            request::DELETE_EXPIRED_COMMITLOG => Ok(clean(&self.turn, CleanupTarget::Log, actions)),
+            request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(schedule_cleanup(&self.turn, CleanupTarget::Queues, actions)),
+            request::DELETE_EXPIRED_COMMITLOG => Ok(schedule_cleanup(&self.turn, CleanupTarget::Log, actions)),
             request::CLEAN_UNUSED_TOPIC => {
                 Ok(clean_unused_topics(&self.metadata, &mut self.stats, &self.turn, actions))
             }
@@ -86,7 +86,9 @@ impl Core {
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
                 groups::update_groups(catalogue, turn, command)?.into()
             }
-            request::UPDATE_AND_GET_GROUP_FORBIDDEN => groups::group_forbidden(catalogue, turn, command)?.into(),
+            request::UPDATE_AND_GET_GROUP_FORBIDDEN => {
+                groups::update_and_get_group_forbidden(catalogue, turn, command)?.into()
+            }
             request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => groups::all_groups(catalogue, command)?.into(),
             request::GET_SUBSCRIPTIONGROUP_CONFIG => groups::group_config(catalogue, command)?.into(),
             request::QUERY_CORRECTION_OFFSET => groups::correction_offsets(consumption, turn, command)?.into(),

@@ -112,10 +112,10 @@ impl Core {
                 return deferred(defer_query(&mut self.deferred_queries, &self.turn, to, client, command));
             }
             request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
-                return deferred(self.send(now, to, client, command, actions));
+                return deferred(self.handle_send(now, to, client, command, actions));
             }
             request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => {
-                return deferred(self.reply(now, to, client, command, actions));
+                return deferred(self.handle_reply_message(now, to, client, command, actions));
             }
             _ if lite::handler::is_lite_request(command) => {
                 return lite::handler::request(self, to, client.connection, command, actions);
@@ -125,7 +125,7 @@ impl Core {
                 return transactions::handler::handle(transactions, catalogue, turn, to, command, actions);
             }
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
-                return deferred(self.pull(now, to, client, command, actions));
+                return deferred(self.handle_pull(now, to, client, command, actions));
             }
             request::POP_MESSAGE..=request::POLLING_INFO | request::BATCH_ACK_MESSAGE => {
                 return deferred(pop::handler::handle_request(self, to, client, command, actions));

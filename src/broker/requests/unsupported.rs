@@ -17,7 +17,7 @@ const LISTED_NAMES_MAX: usize = 10;
 const STATIC_TOPICS_FILE: &str = "topicQueueMapping.json";
 /// Java's timer wheel enqueues a timer message within this time after it is stored, unless timers are stored in
 /// RocksDB.
-const WHEEL_LAG_MILLIS: i64 = 10_000;
+const JAVA_WHEEL_LAG_MAX_MILLIS: i64 = 10_000;
 
 /// Store directories that hold a RocksDB only if Java was configured for it, each with its warning. `rocksdbstore` is
 /// omitted because every Java store has it.
@@ -68,7 +68,7 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
     let store = &turn.config.store;
     let topics_with_attribute = |name: &str, value: &str| {
         let matching =
-            topics.iter().filter(|(_, config)| config.attributes.get(name).is_some_and(|found| found == value));
+            topics.iter().filter(|(_, config)| config.attributes.get(name).is_some_and(|findings| findings == value));
         matching.map(|(topic, _)| topic.to_string()).collect()
     };
     let non_empty_topics = |predicate: fn(&str) -> bool| {
@@ -86,7 +86,7 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
     let mappings = disk
         .exists(&store.config_dir().join(STATIC_TOPICS_FILE))
         .then(|| disk.read(&store.config_dir().join(STATIC_TOPICS_FILE)).ok());
-    let mut found: Vec<(Vec<String>, &str)> = vec![
+    let mut findings: Vec<(Vec<String>, &str)> = vec![
         (
             mappings.flatten().and_then(|content| static_topics(&content)).unwrap_or_default(),
             "static topics, which are served as ordinary ones: their logical queues and offsets are ignored. Drain \
@@ -124,13 +124,13 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
     ];
     for (dirs, meaning) in ROCKSDB_DIRS {
         let databases = dirs.iter().filter(|dir| disk.exists(&store.root.join(dir).join("IDENTITY")));
-        found.push((databases.map(|dir| format!("{dir}/")).collect(), meaning));
+        findings.push((databases.map(|dir| format!("{dir}/")).collect(), meaning));
     }
     let format_warning = |(names, meaning): (Vec<String>, &str)| {
         let more = if names.len() > LISTED_NAMES_MAX { ", ..." } else { "" };
         format!("this store holds {meaning} ({}{more})", names[..names.len().min(LISTED_NAMES_MAX)].join(", "))
     };
-    found.into_iter().filter(|(names, _)| !names.is_empty()).map(format_warning).collect()
+    findings.into_iter().filter(|(names, _)| !names.is_empty()).map(format_warning).collect()
 }
 
 /// Returns the first timer message that Java's timer wheel never enqueued although the wheel kept running. Such a
@@ -140,10 +140,11 @@ fn first_timer_outside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset
         Some(turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0))).filter(|range| range.min < range.max)?;
     let bytes = disk.read(&turn.config.store.config_dir().join("timercheck")).ok()?;
     // Only a checkpoint written by Java counts. One written by mqcontainer has more data after Java's fields.
-    let (java, _) = TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
-    let first = QueueOffset(java.master_queue_offset).max(range.min);
-    let stored = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), first, ReadMode::Blocking).ok()??;
-    (java.last_read.since(stored) > WHEEL_LAG_MILLIS).then_some(first)
+    let (java_checkpoint, _) =
+        TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
+    let first = QueueOffset(java_checkpoint.master_queue_offset).max(range.min);
+    let stored_at = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), first, ReadMode::Blocking).ok()??;
+    (java_checkpoint.last_read.since(stored_at) > JAVA_WHEEL_LAG_MAX_MILLIS).then_some(first)
 }
 
 fn static_topics(mappings: &[u8]) -> Option<Vec<String>> {

@@ -138,16 +138,16 @@ impl Core {
             self.stats.record_put_latency_millis(steady.since(appended_at));
             let response = match timeout {
                 DurabilityTimeout::Flush | DurabilityTimeout::Replicas if is_best_effort => response,
-                DurabilityTimeout::Flush => responses::flush_timed_out(response),
-                DurabilityTimeout::Replicas => responses::replicas_timed_out(response),
-                DurabilityTimeout::Commit => responses::commit_timed_out(response),
+                DurabilityTimeout::Flush => responses::flush_timeout_response(response),
+                DurabilityTimeout::Replicas => responses::replication_timeout_response(response),
+                DurabilityTimeout::Commit => responses::commit_timeout_response(response),
             };
             actions.push(Action::Reply { to, response });
         }
     }
 
     /// Fails every response that is waiting for commit log durability.
-    pub(crate) fn fail_waiters(&mut self, error: &Error, actions: &mut Vec<Action>) {
+    pub(crate) fn fail_durability_waiters(&mut self, error: &Error, actions: &mut Vec<Action>) {
         for AwaitingDurability { to, appended_at, .. } in self.responses.waiters.drain() {
             self.stats.record_put_latency_millis(self.turn.time.steady.since(appended_at));
             actions.push(Action::Reply { to, response: error.to_response() });
@@ -156,7 +156,7 @@ impl Core {
 
     /// Responds to the slaves' metadata watches (long polls for table changes) and to suspended pulls. Responses that
     /// wait for slaves now wait only for the local file.
-    pub(crate) fn release_waiters(&mut self, actions: &mut Vec<Action>) {
+    pub(crate) fn release_watches_and_pulls(&mut self, actions: &mut Vec<Action>) {
         let (watches, unconfirmed) = self.responses.slave_sync.drain();
         actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
         for (to, change, response) in unconfirmed {
@@ -193,14 +193,19 @@ impl Core {
         let timeout = i64::try_from(options.slave_timeout.as_millis()).unwrap_or(i64::MAX);
         let timeout =
             if change == ChangeKind::Message { timeout } else { timeout.min(METADATA_SYNC_TIMEOUT_MILLIS_MAX) };
-        self.responses.slave_sync.wait(slaves, current, self.turn.time.steady.plus(timeout), (to, change, response));
+        self.responses.slave_sync.add_waiter(
+            slaves,
+            current,
+            self.turn.time.steady.plus(timeout),
+            (to, change, response),
+        );
     }
 
     /// Releases the responses whose metadata has reached enough slaves, or whose wait has timed out.
     pub(crate) fn release_synced_responses(&mut self, actions: &mut Vec<Action>) {
         for (is_synced, (to, change, response)) in self.responses.slave_sync.take_completed(self.turn.time.steady) {
             let response = match change {
-                ChangeKind::Message if !is_synced => topic_sync_timed_out(response),
+                ChangeKind::Message if !is_synced => topic_sync_timeout_response(response),
                 // Report success: the change is applied, and admin tools treat any other code as a failure.
                 ChangeKind::Metadata(file) if !is_synced => {
                     let (broker, file) = (&self.turn.identity, file.file_name());
@@ -301,7 +306,7 @@ fn required_slaves(turn: &Turn, change: ChangeKind) -> usize {
 }
 
 /// Turns a successful send into FLUSH_SLAVE_TIMEOUT: the message is stored, but too few slaves confirmed its topic.
-fn topic_sync_timed_out(command: Command) -> Command {
+fn topic_sync_timeout_response(command: Command) -> Command {
     if command.code != response::SUCCESS {
         return command;
     }

@@ -44,7 +44,7 @@ impl Revisions {
 struct Watch<K> {
     key: K,
     slave: BrokerId,
-    seen: Revisions,
+    slave_revisions: Revisions,
     deadline: Moment,
 }
 
@@ -59,7 +59,7 @@ struct SlaveProgress {
 #[derive(Debug)]
 struct SyncWaiter<T> {
     revisions: Revisions,
-    slaves: usize,
+    required_slaves: usize,
     deadline: Moment,
     response: T,
 }
@@ -84,7 +84,7 @@ impl<K, T> Default for SlaveSyncWaiters<K, T> {
 impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// Records a slave's revisions and registers its watch. Returns `false` if there are too many watches, in which
     /// case the caller responds at once.
-    pub fn watch(&mut self, now: Moment, key: K, slave: BrokerId, revisions: Revisions, deadline: Moment) -> bool {
+    pub fn add_watch(&mut self, now: Moment, key: K, slave: BrokerId, revisions: Revisions, deadline: Moment) -> bool {
         let known = self.slaves.entry(slave).or_insert(SlaveProgress {
             revisions,
             last_contact: now,
@@ -94,7 +94,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         if self.watches.len() >= WATCHES_MAX {
             return false;
         }
-        self.watches.push(Watch { key, slave, seen: revisions, deadline });
+        self.watches.push(Watch { key, slave, slave_revisions: revisions, deadline });
         true
     }
 
@@ -104,12 +104,14 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         let slaves = &mut self.slaves;
         self.watches.retain(|watch| {
             let Some(slave) = slaves.get_mut(&watch.slave) else { return false };
-            let urgent = (watch.seen.topics, watch.seen.groups) != (current.topics, current.groups);
-            let changed = watch.seen != current && now >= slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS);
-            if urgent || changed {
+            let has_topic_or_group_change =
+                (watch.slave_revisions.topics, watch.slave_revisions.groups) != (current.topics, current.groups);
+            let is_change_notification_due =
+                watch.slave_revisions != current && now >= slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS);
+            if has_topic_or_group_change || is_change_notification_due {
                 slave.last_notified = now;
             }
-            let is_due = urgent || changed || now >= watch.deadline;
+            let is_due = has_topic_or_group_change || is_change_notification_due || now >= watch.deadline;
             if is_due {
                 due.push(watch.key);
             }
@@ -121,17 +123,17 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// Returns whether `required_slaves` slaves have these topic and group revisions. If fewer are active, all active
     /// ones suffice.
     #[must_use]
-    pub fn is_synced(&self, now: Moment, slaves: usize, revisions: Revisions) -> bool {
-        if slaves == 0 {
+    pub fn is_synced(&self, now: Moment, required_slaves: usize, revisions: Revisions) -> bool {
+        if required_slaves == 0 {
             return true;
         }
 
-        let (mut count, mut synced) = (0, 0);
+        let (mut active, mut synced) = (0, 0);
         for slave in self.active_slaves(now) {
-            count += 1;
+            active += 1;
             synced += usize::from(slave.revisions.covers(revisions));
         }
-        synced >= slaves.min(count)
+        synced >= required_slaves.min(active)
     }
 
     fn active_slaves(&self, now: Moment) -> impl Iterator<Item = &SlaveProgress> {
@@ -176,15 +178,15 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     }
 
     /// Holds a response until `required_slaves` slaves have these topic and group revisions.
-    pub fn wait(&mut self, slaves: usize, revisions: Revisions, deadline: Moment, waiting: T) {
-        self.waiters.push(SyncWaiter { revisions, slaves, deadline, response: waiting });
+    pub fn add_waiter(&mut self, required_slaves: usize, revisions: Revisions, deadline: Moment, waiting: T) {
+        self.waiters.push(SyncWaiter { revisions, required_slaves, deadline, response: waiting });
     }
 
     /// Removes and returns the finished waits, each with `true` if the slaves synced or `false` if it timed out.
     pub fn take_completed(&mut self, now: Moment) -> Vec<(bool, T)> {
         let (mut completed, mut remaining) = (Vec::new(), Vec::new());
         for waiting in std::mem::take(&mut self.waiters) {
-            let is_synced = self.is_synced(now, waiting.slaves, waiting.revisions);
+            let is_synced = self.is_synced(now, waiting.required_slaves, waiting.revisions);
             if is_synced || now >= waiting.deadline {
                 completed.push((is_synced, waiting.response));
             } else {
@@ -205,7 +207,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     #[must_use]
     pub fn next_deadline(&self, current: Revisions) -> Option<Moment> {
         let watch = |watch: &Watch<K>| match self.slaves.get(&watch.slave) {
-            Some(slave) if watch.seen != current => {
+            Some(slave) if watch.slave_revisions != current => {
                 slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS).min(watch.deadline)
             }
             _ => watch.deadline,
@@ -231,16 +233,16 @@ mod tests {
             now = Moment(at);
             assert_eq!(waiters.take_due_watches(now, current), expected);
         };
-        assert!(waiters.watch(Moment(0), 1, BrokerId(1), revisions_at(1, 1), Moment(10_000)));
+        assert!(waiters.add_watch(Moment(0), 1, BrokerId(1), revisions_at(1, 1), Moment(10_000)));
         check(&mut waiters, 5, revisions_at(1, 1), &[]);
         check(&mut waiters, 6, revisions_at(1, 2), &[1]);
-        waiters.watch(Moment(7), 2, BrokerId(1), revisions_at(1, 2), Moment(10_007));
+        waiters.add_watch(Moment(7), 2, BrokerId(1), revisions_at(1, 2), Moment(10_007));
         check(&mut waiters, 8, revisions_at(1, 3), &[]);
         assert_eq!(waiters.next_deadline(revisions_at(1, 3)), Some(Moment(106)));
         check(&mut waiters, 106, revisions_at(1, 3), &[2]);
-        waiters.watch(Moment(107), 3, BrokerId(1), revisions_at(1, 3), Moment(10_107));
+        waiters.add_watch(Moment(107), 3, BrokerId(1), revisions_at(1, 3), Moment(10_107));
         check(&mut waiters, 108, revisions_at(2, 3), &[3]);
-        waiters.watch(Moment(109), 4, BrokerId(1), revisions_at(2, 3), Moment(10_109));
+        waiters.add_watch(Moment(109), 4, BrokerId(1), revisions_at(2, 3), Moment(10_109));
         check(&mut waiters, 10_109, revisions_at(2, 3), &[4]);
     }
 
@@ -248,14 +250,14 @@ mod tests {
     fn topic_creation_waits_only_for_active_slaves() {
         let mut waiters: SlaveSyncWaiters<u32, char> = SlaveSyncWaiters::default();
         assert!(waiters.is_synced(Moment(0), 1, revisions_at(5, 0)), "there is no slave to wait for");
-        waiters.watch(Moment(0), 1, BrokerId(1), revisions_at(4, 0), Moment(10_000));
-        waiters.watch(Moment(0), 2, BrokerId(2), revisions_at(4, 0), Moment(10_000));
+        waiters.add_watch(Moment(0), 1, BrokerId(1), revisions_at(4, 0), Moment(10_000));
+        waiters.add_watch(Moment(0), 2, BrokerId(2), revisions_at(4, 0), Moment(10_000));
         assert!(!waiters.is_synced(Moment(0), 1, revisions_at(5, 0)));
         for (slaves, waiting) in [(1, 'a'), (2, 'b')] {
-            waiters.wait(slaves, revisions_at(5, 0), Moment(3_000), waiting);
+            waiters.add_waiter(slaves, revisions_at(5, 0), Moment(3_000), waiting);
         }
         assert_eq!(waiters.take_completed(Moment(1)), []);
-        waiters.watch(Moment(2), 3, BrokerId(2), revisions_at(5, 0), Moment(10_002));
+        waiters.add_watch(Moment(2), 3, BrokerId(2), revisions_at(5, 0), Moment(10_002));
         assert_eq!(waiters.take_completed(Moment(2)), [(true, 'a')]);
         assert_eq!(waiters.take_completed(Moment(3_000)), [(false, 'b')]);
         // Slave 1 expires after 15 s of silence.

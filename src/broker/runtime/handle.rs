@@ -53,12 +53,12 @@ pub struct StartedBroker {
     /// The handle to the broker.
     pub handle: Handle,
     /// The number of messages retained in its non-system topics.
-    pub messages: i64,
+    pub retained_messages: i64,
     /// Publishes the topics to register and the current configuration after every change.
     pub registrations: tokio::sync::watch::Receiver<RegistrationInfo>,
     /// Whether it is a master that started with an empty store. The container must then check for other brokers with
     /// the same broker name, which may hold earlier data.
-    pub checks_for_replicas: bool,
+    pub must_check_for_replicas: bool,
     /// Whether it is online or pre-online (still catching up with its group). It is registered with NameServers only
     /// when online.
     pub presence: tokio::sync::watch::Receiver<Presence>,

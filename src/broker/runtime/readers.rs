@@ -36,7 +36,7 @@ use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::PhysicalOffset;
 
 /// The maximum number of concurrent disk reads of one broker, per unit of `io_weight`.
-pub const COLD_READS_MAX: usize = 16;
+pub const COLD_READS_PER_IO_WEIGHT: usize = 16;
 
 /// The maximum size of a pull's messages, in addition to the store's limits (Java: `MAX_PULL_MSG_SIZE` is 128 MiB; a
 /// frame is 16 MiB).
@@ -82,7 +82,7 @@ impl Readers {
         results: Sender<Inbound>,
         owner: Arc<str>,
     ) -> Readers {
-        let (cold_read_permits, pulled) = (Arc::new(Semaphore::new(COLD_READS_MAX * weight)), Arc::default());
+        let (cold_read_permits, pulled) = (Arc::new(Semaphore::new(COLD_READS_PER_IO_WEIGHT * weight)), Arc::default());
         Readers { view, tasks, io_share, cold_read_permits, results, completed_pulls: pulled, owner }
     }
 
@@ -111,7 +111,7 @@ impl Readers {
         let end = self.view.queue_range(&pull.topic, pull.queue).max;
         // SQL92 pulls are never read inline: one message may wake any number of them, and each may do a full read's
         // worth of filtering.
-        if pull.search.is_none()
+        if pull.sql_search.is_none()
             && pull.from >= end + -INLINE_READ_MESSAGES_MAX
             && slot.may_read_now()
             && let Ok(batch) = read_batch(&self.view, &pull, ReadMode::CacheOnly)
@@ -140,7 +140,7 @@ impl Readers {
                     slot.respond(response);
                 }
                 Ok(batch) => {
-                    if pull.search.is_some() {
+                    if pull.sql_search.is_some() {
                         let_sockets_be_polled().await;
                     }
                     readers.report(Inbound::PullEmpty { pull, read: batch.read, slot }).await;
@@ -198,7 +198,8 @@ impl Readers {
         self.spawn(async move {
             let (mut permits, mut congested) = (Vec::with_capacity(recipients.len()), Vec::new());
             for (connection, permit) in recipients {
-                match permit.filter(ReadPermit::is_still_covered).or_else(|| connection.try_permit()) {
+                match permit.filter(ReadPermit::has_outbound_capacity).or_else(|| connection.try_acquire_read_permit())
+                {
                     Some(permit) => permits.push(permit),
                     None => congested.push(connection),
                 }
@@ -207,10 +208,10 @@ impl Readers {
                 && let Some(event) = scan.postponed_event(congested.iter().map(Connection::id).collect())
             {
                 drop(permits);
-                return readers.report(Inbound::Postponed { event, congested }).await;
+                return readers.report(Inbound::ScanPostponed { event, congested }).await;
             }
             for connection in congested {
-                permits.extend(connection.permit().await);
+                permits.extend(connection.acquire_read_permit().await);
             }
             let event = readers.run_scan(scan).await;
             let charge = |permit: ReadPermit| {
@@ -218,7 +219,7 @@ impl Readers {
                 permit.into_charge(bytes)
             };
             let charges = permits.into_iter().map(charge).collect();
-            readers.report(Inbound::Charged { event, charges }).await;
+            readers.report(Inbound::ScanFinished { event, charges }).await;
         });
     }
 
@@ -232,10 +233,10 @@ impl Readers {
     }
 
     /// Notifies the actor when a connection has outbound capacity again.
-    pub(super) fn await_capacity(&self, connection: Connection) {
+    pub(super) fn notify_when_capacity_frees(&self, connection: Connection) {
         let results = self.results.clone();
         self.spawn(async move {
-            let permit = connection.permit().await;
+            let permit = connection.acquire_read_permit().await;
             let _ended = results.send(Inbound::CongestionCleared { connection: connection.id(), permit }).await;
         });
     }
@@ -312,15 +313,15 @@ fn build_pull_response(pull: &Pull, batch: ReadBatch) -> (PullCompleted, Command
 }
 
 pub(crate) fn read_batch(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
-    let batch = read_subscribed(view, pull, read_mode)?;
+    let batch = read_matching_subscription(view, pull, read_mode)?;
     Ok(match &pull.retry_filter {
-        Some(filter) => filter.apply(batch),
+        Some(filter) => filter.filter_batch(batch),
         None => batch,
     })
 }
 
-fn read_subscribed(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
-    if let Some(search) = &pull.search {
+fn read_matching_subscription(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
+    if let Some(search) = &pull.sql_search {
         return search.read(view, &pull.topic, pull.queue, pull.from, pull.messages_max, read_mode);
     }
     let matches_tag = |code: i64| pull.tags.matches(code);

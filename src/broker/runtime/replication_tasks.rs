@@ -28,12 +28,12 @@ use crate::store::View;
 pub(crate) struct ReplicationTasks<'a> {
     pub(crate) config: &'a Broker,
     /// The broker's initial role and id.
-    pub(crate) role: (Role, BrokerId),
+    pub(crate) role_and_id: (Role, BrokerId),
     pub(crate) owner: &'a Arc<str>,
     /// An environment whose tasks end with the broker.
     pub(crate) env: &'a Env,
     /// The log state that the actor publishes.
-    pub(crate) log: watch::Receiver<LogState>,
+    pub(crate) log_state: watch::Receiver<LogState>,
     /// The channel for link events to the actor.
     pub(crate) link_events: Sender<LinkEvent>,
 }
@@ -47,11 +47,11 @@ impl ReplicationTasks<'_> {
         is_acting_master: watch::Receiver<bool>,
         results: Sender<Inbound>,
     ) {
-        if self.role.0 == Role::Slave {
+        if self.role_and_id.0 == Role::Slave {
             let clock = Arc::clone(&self.env.clock);
             let follower = SlaveSyncTask::new(
-                (self.config, self.role.1),
-                (client, upstream, self.log.clone()),
+                (self.config, self.role_and_id.1),
+                (client, upstream, self.log_state.clone()),
                 (is_acting_master, results),
                 clock,
             );
@@ -67,7 +67,7 @@ impl ReplicationTasks<'_> {
         upstream: watch::Receiver<Upstream>,
         results: Sender<Inbound>,
     ) {
-        if self.role.0 == Role::Slave && self.config.dledger.is_none() {
+        if self.role_and_id.0 == Role::Slave && self.config.dledger.is_none() {
             let poller = MasterOffsetPoller::new(self.config, (client, upstream), results);
             drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, poller.run()));
         }
@@ -84,7 +84,7 @@ impl ReplicationTasks<'_> {
         if self.config.is_elected() {
             let following = self.new_follower(leader, LeaderEndpoint::clone);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, following.run()));
-        } else if self.role.0 == Role::Slave || is_pre_online {
+        } else if self.role_and_id.0 == Role::Slave || is_pre_online {
             let following = self.new_follower(upstream, Upstream::leader);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, following.run()));
         }
@@ -94,12 +94,12 @@ impl ReplicationTasks<'_> {
         FollowerTask {
             owner: Arc::clone(self.owner),
             env: self.env.clone(),
-            log: self.log.clone(),
+            log: self.log_state.clone(),
             broker: self.link_events.clone(),
             leader_source: source,
             locate,
             options: link_options(self.config),
-            id: self.role.1,
+            id: self.role_and_id.1,
         }
     }
 
@@ -109,7 +109,7 @@ impl ReplicationTasks<'_> {
         let request_address = SocketAddr::new(self.config.addresses.client, self.config.ports.main);
         let options = (link_options(self.config), request_address);
         let leading =
-            LeaderTask::new(Arc::clone(self.owner), self.env.clone(), log, self.log, self.link_events, options);
+            LeaderTask::new(Arc::clone(self.owner), self.env.clone(), log, self.log_state, self.link_events, options);
         drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, leading.run(listener, calls)));
         local_link
     }
@@ -124,7 +124,7 @@ pub fn link_options(config: &Broker) -> LinkOptions {
         heartbeat_millis: millis(options.heartbeat),
         idle_timeout_millis: millis(options.housekeeping),
         batch_bytes: options.batch_bytes,
-        flow_limit: options.flow_limit,
-        port: config.ports.main,
+        bytes_per_second_max: options.flow_limit,
+        request_port: config.ports.main,
     }
 }

@@ -63,7 +63,7 @@ const RAFT_EVENTS_LIMIT: usize = 256;
 
 /// The maximum number of a broker's queued or running I/O pool jobs (store, files, cold reads), per unit of
 /// `io_weight`.
-const POOL_JOBS_MAX: usize = 64;
+const POOL_JOBS_PER_IO_WEIGHT: usize = 64;
 
 /// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +76,7 @@ pub enum StartError {
         "{dir}/{file} cannot be read ({reason}), and neither can its .bak; restore it, or remove both to start \
          without it"
     )]
-    File {
+    MetadataFile {
         /// The directory.
         dir: String,
         /// The file.
@@ -86,7 +86,7 @@ pub enum StartError {
     },
     /// The epoch file, or the file that lists a master's slaves, cannot be read or written.
     #[error("{path}: {reason}")]
-    Epochs {
+    EpochOrSlavesFile {
         /// The file.
         path: String,
         /// The error.
@@ -97,7 +97,7 @@ pub enum StartError {
     MetadataChanges(store::ReadError),
     /// A state file, such as a DLedger member's term and vote, cannot be read or written.
     #[error(transparent)]
-    RaftState(#[from] StateFileError),
+    StateFile(#[from] StateFileError),
     /// The I/O pool rejected the job that opens the store.
     #[error("the i/o pool did not open the store: {0}")]
     Pool(#[from] crate::env::PoolFull),
@@ -122,7 +122,7 @@ pub struct PeerChannels {
     /// The NameServers to query for topic routes.
     pub name_servers: NameServers,
     /// The queue of outgoing Raft messages.
-    pub envelopes: mailbox::Sender<Envelope>,
+    pub outgoing_raft_messages: mailbox::Sender<Envelope>,
     /// The other members of its DLedger group that live in this process.
     pub local_links: watch::Receiver<LocalLinks>,
 }
@@ -138,7 +138,7 @@ pub async fn start(
     peers: PeerChannels,
 ) -> Result<StartedBroker, StartError> {
     let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
-    let share = env.pool.share(weight, POOL_JOBS_MAX * weight);
+    let share = env.pool.share(weight, POOL_JOBS_PER_IO_WEIGHT * weight);
     let (store, mut core, device) = open_on_pool(&config, env, &share, progress).await?;
     share.set_device(&device);
 
@@ -149,7 +149,7 @@ pub async fn start(
     let (results, inbound) = mailbox::bounded(RESULTS_LIMIT);
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
     let (link_events, incoming) = mailbox::bounded(LINK_EVENTS_LIMIT);
-    let actor = ActorResources {
+    let resources = ActorResources {
         readers: Readers::new(store.view(), env.tasks.clone(), (share.clone(), weight), results.clone(), owner.clone()),
         env: env.clone(),
         owner: Arc::clone(&owner),
@@ -163,7 +163,7 @@ pub async fn start(
         slaves_file: config.store.slaves_file(),
         results,
         registration: watch::Sender::new(core.registration_info()),
-        log: watch::Sender::new(core.ha.log_state(&core.turn, &store, 0)),
+        log_state: watch::Sender::new(core.ha.log_state(&core.turn, &store, 0)),
         is_following: watch::Sender::new(false),
         is_acting_master: watch::Sender::new(false),
         presence: watch::Sender::new(core.ha.presence()),
@@ -173,7 +173,7 @@ pub async fn start(
         escapes: peers.escapes,
         name_servers: peers.name_servers,
         raft_events: raft_event_receiver,
-        outgoing_raft_messages: peers.envelopes,
+        outgoing_raft_messages: peers.outgoing_raft_messages,
         local_links: peers.local_links,
         leader: watch::Sender::new(LeaderEndpoint::default()),
         raft_status: watch::Sender::new(core.ha.raft_status()),
@@ -182,28 +182,32 @@ pub async fn start(
         raft_state_file: raft_state_file(&config),
         io_share: share,
         device,
-        stages: Arc::new(StageMetrics::default()),
+        stage_metrics: Arc::new(StageMetrics::default()),
     };
-    actor.stages.on_turn_started(env.clock.monotonic());
-    let (replication_tasks, local_link) = spawn_replication(&config, &actor, &store, link_events, peers.listener);
+    resources.stage_metrics.on_turn_started(env.clock.monotonic());
+    let (replication_tasks, local_link) = spawn_replication(&config, &resources, &store, link_events, peers.listener);
     Ok(StartedBroker {
         handle: Handle::new(
             Arc::new(config.identity.clone()),
             requests,
-            (control, Arc::clone(&actor.missed_closes)),
+            (control, Arc::clone(&resources.missed_closes)),
             config.limits.inflight_requests,
-            (Arc::clone(&actor.stages), raft_events, actor.replication_status.subscribe()),
-            actor.replica_status.subscribe(),
+            (Arc::clone(&resources.stage_metrics), raft_events, resources.replication_status.subscribe()),
+            resources.replica_status.subscribe(),
         ),
-        messages: store.view().retained_messages(|topic| !topic_name::is_system(topic)),
-        registrations: actor.registration.subscribe(),
-        checks_for_replicas: core.ha.awaits_other_replicas(),
-        presence: actor.presence.subscribe(),
-        raft_status: actor.raft_status.subscribe(),
-        is_following: actor.is_following.subscribe(),
+        retained_messages: store.view().retained_messages(|topic| !topic_name::is_system(topic)),
+        registrations: resources.registration.subscribe(),
+        must_check_for_replicas: core.ha.awaits_other_replicas(),
+        presence: resources.presence.subscribe(),
+        raft_status: resources.raft_status.subscribe(),
+        is_following: resources.is_following.subscribe(),
         local_link,
         replication_tasks,
-        join_handle: env.tasks.spawn(TaskKind::BrokerActor, &owner, Actor::new(Machine::new(store, core), actor).run()),
+        join_handle: env.tasks.spawn(
+            TaskKind::BrokerActor,
+            &owner,
+            Actor::new(Machine::new(store, core), resources).run(),
+        ),
     })
 }
 
@@ -211,25 +215,34 @@ pub async fn start(
 /// brokers of this process replicate from this one.
 fn spawn_replication(
     config: &Broker,
-    actor: &ActorResources,
+    resources: &ActorResources,
     store: &Store,
     link_events: mailbox::Sender<LinkEvent>,
     listener: Listener,
 ) -> (Tasks, LocalLink) {
-    let env = Env { tasks: actor.env.tasks.child(), ..actor.env.clone() };
+    let env = Env { tasks: resources.env.tasks.child(), ..resources.env.clone() };
     let tasks = ReplicationTasks {
         config,
-        role: initial_role(config),
-        owner: &actor.owner,
+        role_and_id: initial_role(config),
+        owner: &resources.owner,
         env: &env,
-        log: actor.log.subscribe(),
+        log_state: resources.log_state.subscribe(),
         link_events,
     };
-    let upstream = || actor.upstream.subscribe();
-    tasks.spawn_slave_sync(actor.client.clone(), upstream(), actor.is_acting_master.subscribe(), actor.results.clone());
-    tasks.spawn_master_poller(actor.client.clone(), upstream(), actor.results.clone());
-    tasks.spawn_log_follower(actor.leader.subscribe(), upstream(), *actor.presence.borrow() != Presence::Online);
-    let local_link = tasks.spawn_log_server((store.view(), actor.io_share.clone()), listener);
+    let upstream = || resources.upstream.subscribe();
+    tasks.spawn_slave_sync(
+        resources.client.clone(),
+        upstream(),
+        resources.is_acting_master.subscribe(),
+        resources.results.clone(),
+    );
+    tasks.spawn_master_poller(resources.client.clone(), upstream(), resources.results.clone());
+    tasks.spawn_log_follower(
+        resources.leader.subscribe(),
+        upstream(),
+        *resources.presence.borrow() != Presence::Online,
+    );
+    let local_link = tasks.spawn_log_server((store.view(), resources.io_share.clone()), listener);
     (env.tasks, local_link)
 }
 
@@ -269,9 +282,9 @@ pub fn open(
     progress: &Progress,
 ) -> Result<(Store, Core), StartError> {
     let is_slave = initial_role(config).0 == Role::Slave;
-    let membership =
+    let membership_file =
         config.controller_mode.as_ref().map_or_else(|| raft_state_file(config), |mode| mode.identity_file.clone());
-    let commits = config.is_elected().then(|| match disk.exists(&membership) {
+    let commits = config.is_elected().then(|| match disk.exists(&membership_file) {
         true => CommitOffsetSource::InCheckpoint,
         false => CommitOffsetSource::Unknown,
     });
@@ -300,11 +313,12 @@ pub fn open(
     let dir = config.store.config_dir();
     disk.create_dir(&dir).map_err(|error| unreadable_error(&dir, ConfigFile::Topics, &error))?;
     let (tables, lost) = load::load(&**disk, &config.store)?;
-    let (epochs, lacks_epoch) = load_epochs(config, &**disk, &store, leads.then(|| EpochSeed::new(now.wall, seed)))?;
+    let (epochs, is_epoch_unsaved) =
+        load_epochs(config, &**disk, &store, leads.then(|| EpochSeed::new(now.wall, seed)))?;
     let loaded = LoadedMetadata { epochs, slaves, awaited_slaves: awaited, ..tables };
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
         .map_err(|(file, error)| unreadable_error(&dir, file, &error))?;
-    if lacks_epoch {
+    if is_epoch_unsaved {
         core.ha.log.epoch_log.begin_next_epoch(store.written());
         store.await_epoch();
     }
@@ -406,8 +420,10 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
         return Ok((SlavesFile::default(), None));
     }
     let (path, store) = (config.store.slaves_file(), &config.store);
-    let to_error =
-        |error: std::io::Error| StartError::Epochs { path: path.display().to_string(), reason: error.to_string() };
+    let to_error = |error: std::io::Error| StartError::EpochOrSlavesFile {
+        path: path.display().to_string(),
+        reason: error.to_string(),
+    };
     let content = if disk.exists(&path) { disk.read(&path).map_err(to_error)? } else { Vec::new() };
     let mut slaves = SlavesFile::from_file(&content);
     if disk.exists(&store.resync_marker()) && !(slaves.needs_resync && slaves.source.is_none()) {
@@ -434,7 +450,7 @@ fn load_epochs(
     epoch_seed: Option<EpochSeed>,
 ) -> Result<(Epochs, bool), StartError> {
     let path = config.epoch_file();
-    let to_error = |reason: String| StartError::Epochs { path: path.display().to_string(), reason };
+    let to_error = |reason: String| StartError::EpochOrSlavesFile { path: path.display().to_string(), reason };
     let backup = path.with_extension("bak");
     let read = |path: &Path| match disk.exists(path) {
         false => Ok(None),

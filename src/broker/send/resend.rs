@@ -13,7 +13,7 @@ use crate::protocol::topic_name;
 
 /// Prefix of the producer group with which a slave that is acting master forwards due messages. A Java slave leaves the
 /// elapsed delay in their properties.
-const ESCAPE_GROUP_PREFIX: &str = "InnerProducerGroup_";
+const ACTING_MASTER_GROUP_PREFIX: &str = "InnerProducerGroup_";
 
 const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
 
@@ -53,7 +53,7 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
         let has_new_time = is_time_in_future || has(key::TIMER_DELAY_SEC) || has(key::TIMER_DELAY_MS);
         return if has(key::REAL_TOPIC) && has_new_time { &[key::DELAY_TIME_LEVEL] } else { &[] };
     };
-    let is_escape = header.producer_group.starts_with(ESCAPE_GROUP_PREFIX);
+    let is_from_acting_master = header.producer_group.starts_with(ACTING_MASTER_GROUP_PREFIX);
     // Checks whether a delay in seconds is the one that produced the old timer slot. The tolerance is twice the timer
     // precision: once for rounding the delivery time to its slot, and once for the gap between the message's arrival
     // and its recorded enqueue time.
@@ -61,9 +61,9 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
         let time = number(key::TIMER_ENQUEUE_MS).map(|enqueued| Millis(enqueued).plus(seconds.saturating_mul(1_000)));
         time.is_some_and(|time| time.since(Millis(slot)).saturating_abs() <= 2 * turn.config.timers.precision_millis)
     };
-    if is_time_in_future && !is_escape {
+    if is_time_in_future && !is_from_acting_master {
         &[key::DELAY_TIME_LEVEL, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS]
-    } else if is_escape || number(key::DELAY_TIME_LEVEL).is_some_and(|level| level > 0) {
+    } else if is_from_acting_master || number(key::DELAY_TIME_LEVEL).is_some_and(|level| level > 0) {
         &TIMER_PROPERTIES
     } else if has(key::TIMER_DELAY_MS) && number(key::TIMER_DELAY_SEC).is_some_and(matches_slot) {
         &[key::TIMER_DELAY_SEC]

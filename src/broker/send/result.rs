@@ -28,7 +28,7 @@ thread_local! {
 
 /// The parts of a send response that are known before the append.
 #[derive(Debug)]
-pub(crate) struct SendReceipt {
+pub(crate) struct SendResponseDraft {
     /// The queue id reported to the producer.
     pub(crate) queue: QueueId,
     /// The message's `UNIQ_KEY`, or `None` for a batch.
@@ -41,7 +41,7 @@ pub(crate) struct SendReceipt {
 
 /// The position at which the messages were stored, and the broker settings that the response reports.
 #[derive(Debug)]
-pub(crate) struct AppendPosition {
+pub(crate) struct AppendResponseFields {
     store_host: SocketAddr,
     queue_offset: QueueOffset,
     physical_offsets: SmallVec<[PhysicalOffset; 1]>,
@@ -49,17 +49,23 @@ pub(crate) struct AppendPosition {
     trace_on: bool,
 }
 
-impl AppendPosition {
-    pub(crate) fn new(turn: &Turn, Appended { queue_offset, physical, .. }: Appended) -> AppendPosition {
+impl AppendResponseFields {
+    pub(crate) fn new(turn: &Turn, Appended { queue_offset, physical, .. }: Appended) -> AppendResponseFields {
         let (region, trace_on) = (turn.config.requests.region_id.as_str().into(), turn.config.requests.trace_on);
-        AppendPosition { store_host: turn.store_host(), queue_offset, physical_offsets: physical, region, trace_on }
+        AppendResponseFields {
+            store_host: turn.store_host(),
+            queue_offset,
+            physical_offsets: physical,
+            region,
+            trace_on,
+        }
     }
 }
 
-impl Default for AppendPosition {
-    fn default() -> AppendPosition {
+impl Default for AppendResponseFields {
+    fn default() -> AppendResponseFields {
         let (queue_offset, physical, region, trace_on) = Default::default();
-        AppendPosition {
+        AppendResponseFields {
             store_host: (Ipv4Addr::UNSPECIFIED, 0).into(),
             queue_offset,
             physical_offsets: physical,
@@ -69,30 +75,30 @@ impl Default for AppendPosition {
     }
 }
 
-impl SendReceipt {
-    pub(crate) fn new(queue: QueueId, unique_key: Option<ShortText>) -> SendReceipt {
-        SendReceipt { queue, unique_key, recall_handle: None, recycled_fields: ExtFields::default() }
+impl SendResponseDraft {
+    pub(crate) fn new(queue: QueueId, unique_key: Option<ShortText>) -> SendResponseDraft {
+        SendResponseDraft { queue, unique_key, recall_handle: None, recycled_fields: ExtFields::default() }
     }
 
     /// Estimates the memory that the response will occupy, in bytes.
-    pub(super) fn held_bytes(&self, position: &AppendPosition) -> usize {
-        self.recycled_fields.held_bytes() + position.physical_offsets.len() * ID_BYTES_MAX
+    pub(super) fn held_bytes(&self, append_fields: &AppendResponseFields) -> usize {
+        self.recycled_fields.held_bytes() + append_fields.physical_offsets.len() * ID_BYTES_MAX
     }
 
-    pub(crate) fn into_response(self, position: &AppendPosition) -> Command {
+    pub(crate) fn into_response(self, append_fields: &AppendResponseFields) -> Command {
         let mut ext = self.recycled_fields;
         ext.clear();
         IDS.with_borrow_mut(|ids| {
-            for offset in &position.physical_offsets {
+            for offset in &append_fields.physical_offsets {
                 if !ids.is_empty() {
                     ids.push(',');
                 }
-                message_id::encode_into(position.store_host, *offset, ids);
+                message_id::encode_into(append_fields.store_host, *offset, ids);
             }
             let header = SendResponse {
                 msg_id: ids,
                 queue_id: self.queue,
-                queue_offset: position.queue_offset,
+                queue_offset: append_fields.queue_offset,
                 transaction_id: self.unique_key.as_deref(),
                 recall_handle: self.recall_handle.as_deref(),
                 ..SendResponse::default()
@@ -101,8 +107,8 @@ impl SendReceipt {
             ids.clear();
             ids.shrink_to(ID_BUFFER_RETAINED_BYTES);
         });
-        ext.set_text(key::MSG_REGION, &position.region);
-        ext.set_text(key::TRACE_SWITCH, if position.trace_on { "true" } else { "false" });
+        ext.set_text(key::MSG_REGION, &append_fields.region);
+        ext.set_text(key::TRACE_SWITCH, if append_fields.trace_on { "true" } else { "false" });
         Command { code: response::SUCCESS, ext, ..Command::default() }
     }
 }

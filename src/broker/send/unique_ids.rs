@@ -31,10 +31,10 @@ impl UniqueIds {
 
     /// Returns the next key. Keys are unique as long as fewer than 65,536 are generated per millisecond.
     pub fn next(&mut self, now: Millis) -> String {
-        let since = u32::try_from(now.0.rem_euclid(MONTH_MILLIS)).unwrap_or(0);
+        let millis_into_period = u32::try_from(now.0.rem_euclid(MONTH_MILLIS)).unwrap_or(0);
         self.counter = self.counter.wrapping_add(1);
         let mut key = self.prefix.clone();
-        push_hex(&since.to_be_bytes(), &mut key);
+        push_hex(&millis_into_period.to_be_bytes(), &mut key);
         push_hex(&self.counter.to_be_bytes(), &mut key);
         key
     }

@@ -237,7 +237,7 @@ impl TestBroker {
     /// Runs turns until the broker is idle.
     fn run_until_idle(&mut self) {
         for _ in 0..TURNS_MAX {
-            let (did_something, events_out) = self.turn();
+            let (did_something, events_out) = self.run_turn();
             self.yields += usize::from(self.inputs.must_yield());
             events_out.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
             if self.store_jobs_enabled {
@@ -254,11 +254,11 @@ impl TestBroker {
     /// when to deliver them.
     pub(super) fn single_turn(&mut self, events: Vec<Event>) -> Vec<Event> {
         events.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
-        self.turn().1
+        self.run_turn().1
     }
 
     /// Runs one turn. Returns whether it did any work, and the resulting events.
-    fn turn(&mut self) -> (bool, Vec<Event>) {
+    fn run_turn(&mut self) -> (bool, Vec<Event>) {
         let mut host = TestHost {
             view: self.machine.store.view(),
             replies: &mut self.replies,

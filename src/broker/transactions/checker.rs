@@ -47,7 +47,7 @@ pub(super) struct Checker {
     pending_checks: VecDeque<(NewMessage, Appended)>,
     /// The number of rounds that sent checks without making a copy. The check count in a half message excludes them.
     uncounted_rounds: usize,
-    has_checked_in_place: bool,
+    has_checked_without_copy: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -91,7 +91,7 @@ impl Checker {
 
     fn finish_round(&mut self, turn: &Turn) {
         if self.running.take().is_some_and(|round| !round.is_rescue) {
-            self.uncounted_rounds += usize::from(std::mem::take(&mut self.has_checked_in_place));
+            self.uncounted_rounds += usize::from(std::mem::take(&mut self.has_checked_without_copy));
             self.next_round = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
         }
     }
@@ -105,7 +105,7 @@ impl Transactions {
         let now = turn.time.steady;
         // The interval may have been shortened.
         self.checker.next_round = self.checker.next_round.min(now.plus(turn.config.transactions.check_interval_millis));
-        self.begin_rescue(turn);
+        self.begin_rescue_if_needed(turn);
         if self.checker.next_deadline().is_none_or(|due| now < due) {
             return;
         }
@@ -142,11 +142,11 @@ impl Transactions {
             return self.checker.finish_round(turn);
         }
         self.checker.in_flight += 1;
-        effects.push(self.read(ReadTarget::Due(lookups)));
+        effects.push(self.read_effect(ReadTarget::Due(lookups)));
     }
 
     /// Stops the current round and schedules the next one a full interval from now.
-    pub fn end_round(&mut self, turn: &Turn) {
+    pub fn cancel_round(&mut self, turn: &Turn) {
         self.checker.running = None;
         self.checker.next_round = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
         self.checker.next_rescue = self.checker.next_round;
@@ -158,7 +158,7 @@ impl Transactions {
         self.checker.in_flight == 0 && (self.replay.is_some() || self.checkpoints.next_deadline().is_none())
     }
 
-    fn begin_rescue(&mut self, turn: &Turn) {
+    fn begin_rescue_if_needed(&mut self, turn: &Turn) {
         let (checker, now) = (&mut self.checker, turn.time.steady);
         if let Some(end) = turn.view.expiring_before()
             && checker.running.is_none()
@@ -215,26 +215,26 @@ impl Transactions {
             };
             match (self.role, stored) {
                 (TransactionRole::ActingMaster, Some(stored)) => self.escape_half(turn, stored, effects),
-                (TransactionRole::ActingMaster, None) => self.forget(offset),
-                (_, Some(stored)) if !is_rescue && free_bytes == 0 => self.check_in_place(turn, stored),
-                (_, stored) => self.renew_or_give_up(turn, offset, stored, effects),
+                (TransactionRole::ActingMaster, None) => self.remove_open_half(offset),
+                (_, Some(stored)) if !is_rescue && free_bytes == 0 => self.check_without_copy(turn, stored),
+                (_, stored) => self.copy_forward_or_give_up(turn, offset, stored, effects),
             }
         }
     }
 
     /// Queues a check without copying the half message, to leave the remaining disk space for the producers' decisions.
-    fn check_in_place(&mut self, turn: &Turn, StoredHalf { offset, message, .. }: StoredHalf) {
+    fn check_without_copy(&mut self, turn: &Turn, StoredHalf { offset, message, .. }: StoredHalf) {
         if let Some(half) = self.table.get(offset).filter(|_| !is_immune(turn, &message)) {
             let (physical, store_time) = (half.physical, turn.time.wall);
             let position = Appended { queue_offset: offset, physical: [physical].into(), end: physical, store_time };
             self.checker.queue_check(message, &position);
-            self.checker.has_checked_in_place = true;
+            self.checker.has_checked_without_copy = true;
         }
     }
 
     /// Copies a half message to the end of the commit log, or gives it up after too many checks. If `stored` is `None`,
     /// only writes its op record.
-    fn renew_or_give_up(
+    fn copy_forward_or_give_up(
         &mut self,
         turn: &Turn,
         offset: QueueOffset,
@@ -311,7 +311,7 @@ impl Transactions {
         }
         self.checker.in_flight -= 1;
         match result {
-            Ok(()) => self.forget(offset),
+            Ok(()) => self.remove_open_half(offset),
             Err(reason) if self.checker.running.is_some() => {
                 tracing::warn!(broker = %turn.identity, %offset, reason, "cannot hand open transactions over to another master; the next check round will retry");
                 self.checker.finish_round(turn);
@@ -320,7 +320,7 @@ impl Transactions {
         }
     }
 
-    fn forget(&mut self, offset: QueueOffset) {
+    fn remove_open_half(&mut self, offset: QueueOffset) {
         self.table.remove(offset);
         self.checkpoints.mark_changed();
     }

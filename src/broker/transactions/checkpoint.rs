@@ -66,13 +66,13 @@ impl Checkpoints {
 impl Transactions {
     /// Whether `Transactions::advance_checkpoint` has something to do.
     #[must_use]
-    pub fn wants_checkpoint(&self, now: Moment) -> bool {
+    pub fn is_checkpoint_due(&self, now: Moment) -> bool {
         self.replay.is_none() && self.checkpoints.next_deadline().is_some_and(|due| due <= now)
     }
 
     /// Returns new checkpoint offsets if any have become valid. `durable_end` is the commit log offset below which no
     /// crash or failover can lose records.
-    pub fn checkpoint(&mut self, turn: &Turn, durable_end: PhysicalOffset) -> Option<CheckpointOffsets> {
+    pub fn advance_checkpoint(&mut self, turn: &Turn, durable_end: PhysicalOffset) -> Option<CheckpointOffsets> {
         let checkpoints = &mut self.checkpoints;
         // A slave acting as master checkpoints immediately, because its master may ask at any moment which transactions
         // the slave has handed over to other masters.

@@ -96,7 +96,7 @@ impl Transactions {
         destination: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
-        let open = request.end_request.as_ref().and_then(|end| self.open_at(end.offset, request.physical));
+        let open = request.end_request.as_ref().and_then(|end| self.open_half_at(end.offset, request.physical));
         let cached = open.and_then(|offset| self.table.take_cached(offset));
         if let (Some(end), Some(half)) = (&request.end_request, cached) {
             validate_end(turn, end, &half)?;
@@ -107,7 +107,7 @@ impl Transactions {
         Ok(())
     }
 
-    fn open_at(&self, offset: QueueOffset, physical: PhysicalOffset) -> Option<QueueOffset> {
+    fn open_half_at(&self, offset: QueueOffset, physical: PhysicalOffset) -> Option<QueueOffset> {
         self.table.get(offset).filter(|half| half.physical == physical).map(|half| half.offset)
     }
 
@@ -117,7 +117,7 @@ impl Transactions {
             physical: request.physical,
             needs_outcome: open.is_none_or(|half| half.is_inherited && half.is_copy),
         };
-        self.read(ReadTarget::Requested(Box::new(request), lookup))
+        self.read_effect(ReadTarget::Requested(Box::new(request), lookup))
     }
 
     pub(super) fn park(&mut self, request: Request, effects: &mut dyn Effects<TransactionEffect>) {
@@ -182,7 +182,8 @@ impl Transactions {
     ) -> Result<Disposition, Error> {
         let StoredHalf { offset, message, fingerprint, outcome } = stored;
         let half_offset = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
-        let open = self.open_at(offset, request.physical).or_else(|| Some(self.table.copy_of(fingerprint)?.offset));
+        let open =
+            self.open_half_at(offset, request.physical).or_else(|| Some(self.table.open_copy_of(fingerprint)?.offset));
         let outcome = match (open, half_offset) {
             // A Java broker may have copied the half message after its commit, so that it only appears open.
             (Some(_), _) if outcome == TransactionOutcome::Committed => outcome,
@@ -215,8 +216,8 @@ impl Transactions {
             self.end_transaction(turn, (request, end), half, (open, Some(fingerprint)), destination, effects)?;
             return Ok(Disposition::Appending);
         }
-        let agrees = (end.decision == Decision::Commit) == (outcome == TransactionOutcome::Committed);
-        if agrees { Ok(Disposition::Duplicate) } else { Err(already_ended_error(outcome)) }
+        let is_same_decision = (end.decision == Decision::Commit) == (outcome == TransactionOutcome::Committed);
+        if is_same_decision { Ok(Disposition::Duplicate) } else { Err(already_ended_error(outcome)) }
     }
 
     /// Commits or rolls back a transaction. `open` is the queue offset of its open half message, or `None` if it was

@@ -156,15 +156,13 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
         || CheckpointOffsets { half_offset: saved(TRANSACTION_HALF), op_offset: saved(TRANSACTION_OP_HALF) },
         actions,
     );
-    if !transactions.wants_checkpoint(turn.time.steady) {
+    if !transactions.is_checkpoint_due(turn.time.steady) {
         return;
     }
     let durable_end = core.ha.safe_end_offset(&core.turn);
     let Core { transactions, consumption, turn, .. } = core;
-    if let Some(CheckpointOffsets { half_offset: halves, op_offset: operations }) =
-        transactions.checkpoint(turn, durable_end)
-    {
-        for (topic, offset) in [(TRANSACTION_HALF, halves), (TRANSACTION_OP_HALF, operations)] {
+    if let Some(CheckpointOffsets { half_offset, op_offset }) = transactions.advance_checkpoint(turn, durable_end) {
+        for (topic, offset) in [(TRANSACTION_HALF, half_offset), (TRANSACTION_OP_HALF, op_offset)] {
             // Discard an operator's offset reset, because this group never sends the pull that would apply it.
             consumption.offsets.take_reset(topic, GROUP, QueueId(0));
             consumption.offsets.commit(turn.time.wall, topic, GROUP, QueueId(0), offset);

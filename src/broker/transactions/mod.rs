@@ -49,7 +49,7 @@ use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset}
 use crate::protocol::properties::key;
 use crate::store::{Append, Appended, NewMessage};
 
-pub use super::metrics::transactions::{FINISH_MILLIS_BOUNDS, TransactionCounts};
+pub use super::metrics::transactions::{COMMIT_MILLIS_BOUNDS, TransactionCounts};
 use checker::Checker;
 use checkpoint::Checkpoints;
 pub use checkpoint::{CheckpointOffsets, GROUP};
@@ -61,7 +61,7 @@ use replay::Replay;
 use table::{OpenHalf, OpenHalfTable};
 
 /// The maximum number of open transactions. Further ones are rejected.
-const OPEN_MAX: usize = 1_000_000;
+const OPEN_TRANSACTIONS_MAX: usize = 1_000_000;
 
 /// A broker's responsibility for the transactions in its commit log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -179,9 +179,9 @@ impl Transactions {
         if turn.config.requests.reject_transaction {
             return Err(Error::TransactionRejected { broker: turn.config.addresses.client.to_string() });
         }
-        if self.table.len() >= OPEN_MAX {
+        if self.table.len() >= OPEN_TRANSACTIONS_MAX {
             return Err(Error::Busy {
-                reason: format!("{OPEN_MAX} transactions are open, their producers must end them"),
+                reason: format!("{OPEN_TRANSACTIONS_MAX} transactions are open, their producers must end them"),
             });
         }
         let topic = Arc::clone(&message.topic);
@@ -220,11 +220,14 @@ impl Transactions {
             WriteKind::Rollback {
                 ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. },
                 ..
-            } => Some(records::as_rollback(self.record_builder.op_record(turn, &[open.unwrap_or(half)]), fingerprint)),
+            } => Some(records::with_rollback_key(
+                self.record_builder.op_record(turn, &[open.unwrap_or(half)]),
+                fingerprint,
+            )),
             _ => open.map(|offset| self.record_builder.op_record(turn, &[offset])),
         };
         if let Some(ended) = written.kind.ended() {
-            self.recently_ended.begin(ended);
+            self.recently_ended.on_append_started(ended);
         }
         self.copies_in_flight += usize::from(matches!(written.kind, WriteKind::Copy { .. }));
         let messages = match (message, op_record) {
@@ -239,7 +242,7 @@ impl Transactions {
     pub fn on_write_done(&mut self, turn: &Turn, written: TransactionWrite, appended: Option<&Appended>) {
         self.copies_in_flight -= usize::from(matches!(written.kind, WriteKind::Copy { .. }));
         if let Some(ended) = written.kind.ended() {
-            self.recently_ended.finish(ended, appended.is_some());
+            self.recently_ended.on_append_finished(ended, appended.is_some());
         }
         let Some(appended) = appended else {
             return written.closed_half.into_iter().for_each(|half| self.table.insert(half));
@@ -310,7 +313,7 @@ impl Transactions {
     ) -> Option<Request> {
         let is_current = result.generation == self.generation;
         match result.payload {
-            reader::ReadPayload::Requested(request, _) if !is_current || !self.is_complete() => {
+            reader::ReadPayload::Requested(request, _) if !is_current || !self.is_table_complete() => {
                 self.park(*request, effects)
             }
             reader::ReadPayload::Requested(request, half) => {
@@ -324,7 +327,7 @@ impl Transactions {
     }
 
     /// Returns whether the table contains every open transaction.
-    fn is_complete(&self) -> bool {
+    fn is_table_complete(&self) -> bool {
         self.role == TransactionRole::Leader && self.replay.is_none() && self.copies_in_flight == 0
     }
 

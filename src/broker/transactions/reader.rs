@@ -83,7 +83,7 @@ struct TransactionScan {
 }
 
 impl Transactions {
-    pub(super) fn read(&self, target: ReadTarget) -> TransactionEffect {
+    pub(super) fn read_effect(&self, target: ReadTarget) -> TransactionEffect {
         TransactionEffect::Scan(Arc::new(TransactionScan { generation: self.generation, target }))
     }
 }
@@ -154,18 +154,19 @@ fn outcome(view: &View, half: &RecordView<'_>, real_topic: &str) -> Result<Trans
         let query = KeyQuery { topic, key, is_tag: false, max: usize::MAX, begin: Millis(0), end: Millis(i64::MAX) };
         view.query_key(&query).map(|found| found.records).map_err(ReadError::Failed)
     };
-    let has_copy = |topic: &str, bits| {
+    let has_matching_record = |topic: &str, transaction_flag| {
         let is_copy = |end: RecordView<'_>| {
-            sys_flag::transaction(end.sys_flag) == bits && Fingerprint::from_record(&end, real_topic) == fingerprint
+            sys_flag::transaction(end.sys_flag) == transaction_flag
+                && Fingerprint::from_record(&end, real_topic) == fingerprint
         };
         find(topic, id)
             .map(|found| found.iter().any(|bytes| RecordView::parse(bytes, BodyCrc::Trust).is_ok_and(is_copy)))
     };
-    Ok(if has_copy(real_topic, sys_flag::TRANSACTION_COMMIT)? {
+    Ok(if has_matching_record(real_topic, sys_flag::TRANSACTION_COMMIT)? {
         TransactionOutcome::Committed
     } else if !find(topic_name::TRANSACTION_OP_HALF, &fingerprint.rollback_key())?.is_empty() {
         TransactionOutcome::RolledBack
-    } else if has_copy(topic_name::TRANSACTION_CHECK_MAX_TIME, sys_flag::TRANSACTION_NONE)? {
+    } else if has_matching_record(topic_name::TRANSACTION_CHECK_MAX_TIME, sys_flag::TRANSACTION_NONE)? {
         TransactionOutcome::GivenUp
     } else {
         TransactionOutcome::Unknown

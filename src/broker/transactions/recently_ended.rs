@@ -30,7 +30,7 @@ pub(super) struct RecentlyEnded {
 
 impl RecentlyEnded {
     /// Records an outcome that is about to be appended.
-    pub(super) fn begin(&mut self, ended: EndedTransaction) {
+    pub(super) fn on_append_started(&mut self, ended: EndedTransaction) {
         if self.entries.len() >= ENTRIES_MAX {
             self.entries.pop_front();
         }
@@ -39,7 +39,7 @@ impl RecentlyEnded {
     }
 
     /// Records whether the append of an outcome succeeded. A failed one is forgotten.
-    pub(super) fn finish(&mut self, ended: EndedTransaction, is_stored: bool) {
+    pub(super) fn on_append_finished(&mut self, ended: EndedTransaction, is_stored: bool) {
         self.unwritten -= 1;
         if !is_stored {
             self.entries.retain(|other| *other != ended);

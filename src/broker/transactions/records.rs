@@ -61,22 +61,22 @@ pub(super) struct TransactionProperties<'m> {
     pub(super) id: &'m str,
     pub(super) topic: &'m str,
     queue: &'m str,
-    immunity: &'m str,
+    immunity_seconds: &'m str,
     /// Whether any of [`BROKER_SET_KEYS`] is present.
-    was_stored: bool,
+    has_broker_set_keys: bool,
 }
 
 impl<'m> TransactionProperties<'m> {
     pub(super) fn parse(properties: &'m [u8]) -> TransactionProperties<'m> {
         let mut props = TransactionProperties::default();
         for (name, value) in properties::pairs(properties) {
-            props.was_stored |= BROKER_SET_KEYS.iter().any(|broker_key| broker_key.as_bytes() == name);
+            props.has_broker_set_keys |= BROKER_SET_KEYS.iter().any(|broker_key| broker_key.as_bytes() == name);
             let field = match name {
                 _ if name == key::PRODUCER_GROUP.as_bytes() => &mut props.group,
                 _ if name == key::UNIQ_KEY.as_bytes() => &mut props.id,
                 _ if name == key::REAL_TOPIC.as_bytes() => &mut props.topic,
                 _ if name == key::REAL_QUEUE_ID.as_bytes() => &mut props.queue,
-                _ if name == key::CHECK_IMMUNITY_TIME_IN_SECONDS.as_bytes() => &mut props.immunity,
+                _ if name == key::CHECK_IMMUNITY_TIME_IN_SECONDS.as_bytes() => &mut props.immunity_seconds,
                 _ => continue,
             };
             *field = str::from_utf8(value).unwrap_or_default();
@@ -90,7 +90,7 @@ impl<'m> TransactionProperties<'m> {
 
     /// Returns the check immunity time, if set: how long after its born time the message must not be checked.
     pub(super) fn immunity_millis(&self) -> Option<i64> {
-        let seconds: i64 = self.immunity.parse().ok()?;
+        let seconds: i64 = self.immunity_seconds.parse().ok()?;
         (seconds >= 0).then(|| seconds.saturating_mul(1_000))
     }
 }
@@ -158,7 +158,8 @@ impl RecordBuilder {
             (key::REAL_QUEUE_ID, digits.format(message.queue.0)),
         ];
         let added = &added[usize::from(!props.group.is_empty())..];
-        let properties = match props.was_stored || !message.properties.ends_with(&[properties::PAIR_SEPARATOR]) {
+        let properties = match props.has_broker_set_keys || !message.properties.ends_with(&[properties::PAIR_SEPARATOR])
+        {
             true => edit_properties(&message.properties, &BROKER_SET_KEYS, added),
             false => append_properties(&message.properties, added),
         };
@@ -212,7 +213,7 @@ impl RecordBuilder {
 }
 
 /// Adds the index key that identifies an op record as the rollback of a transaction.
-pub(super) fn as_rollback(op_record: NewMessage, fingerprint: Fingerprint) -> NewMessage {
+pub(super) fn with_rollback_key(op_record: NewMessage, fingerprint: Fingerprint) -> NewMessage {
     NewMessage {
         properties: append_properties(&op_record.properties, &[(key::KEYS, &fingerprint.rollback_key())]),
         ..op_record

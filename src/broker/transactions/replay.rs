@@ -73,7 +73,7 @@ pub(super) struct Replay {
     next: Option<ReplayStart>,
     /// The time of the next read, or `None` while a read is running.
     due: Option<Moment>,
-    originals: BTreeMap<QueueOffset, Fingerprint>,
+    fingerprints_of_originals: BTreeMap<QueueOffset, Fingerprint>,
     /// Finished half messages that have no op record. A Java broker would check them again.
     missing_op_records: BTreeSet<QueueOffset>,
 }
@@ -104,13 +104,14 @@ impl Transactions {
             let is_ahead = saved.half_offset > halves.max || saved.op_offset > op_records.max;
             let trusted = if is_ahead { CheckpointOffsets::default() } else { saved };
             // Half messages already in the table arrived after the role change and need no replay.
-            let inherited = self.table.iter_after(None).next().map_or(halves.max, |half| half.offset.min(halves.max));
+            let inherited_end =
+                self.table.iter_after(None).next().map_or(halves.max, |half| half.offset.min(halves.max));
             let from = CheckpointOffsets {
-                half_offset: trusted.half_offset.max(halves.min).min(inherited),
+                half_offset: trusted.half_offset.max(halves.min).min(inherited_end),
                 op_offset: trusted.op_offset,
             };
             self.checkpoints.begin(from, saved);
-            if from.half_offset == inherited {
+            if from.half_offset == inherited_end {
                 self.replay = None;
                 return;
             }
@@ -118,7 +119,7 @@ impl Transactions {
         }
         if let Some((start, _)) = replay.next.zip(replay.due.take_if(|due| *due <= turn.time.steady)) {
             let target = ReadTarget::Log(start, replay.end);
-            effects.push(self.read(target));
+            effects.push(self.read_effect(target));
         }
     }
 
@@ -157,9 +158,9 @@ impl Transactions {
             ReplayEntry::Committed(fingerprint, at) => table
                 .with_fingerprint(*fingerprint)
                 .find(|half| half.physical == *at)
-                .or_else(|| table.copy_of(*fingerprint)),
+                .or_else(|| table.open_copy_of(*fingerprint)),
             ReplayEntry::OpRecord(offset) => {
-                table.get(*offset).or_else(|| table.copy_of(replay.originals.remove(offset)?))
+                table.get(*offset).or_else(|| table.open_copy_of(replay.fingerprints_of_originals.remove(offset)?))
             }
         };
         if let Some(offset) = ended.map(|half| half.offset) {
@@ -172,7 +173,7 @@ impl Transactions {
             }
             ReplayEntry::Half(replayed) => {
                 if let Some(original_offset) = replayed.original_offset {
-                    replay.originals.insert(original_offset, replayed.fingerprint);
+                    replay.fingerprints_of_originals.insert(original_offset, replayed.fingerprint);
                     replay.missing_op_records.remove(&original_offset);
                 }
                 self.inherit_half(turn, replayed);

@@ -95,7 +95,7 @@ impl OpenHalfTable {
     }
 
     /// The open copy of a half message.
-    pub(super) fn copy_of(&self, fingerprint: Fingerprint) -> Option<&OpenHalf> {
+    pub(super) fn open_copy_of(&self, fingerprint: Fingerprint) -> Option<&OpenHalf> {
         self.with_fingerprint(fingerprint).find(|half| half.is_copy)
     }
 

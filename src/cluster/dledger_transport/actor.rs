@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::plan::{Action, ContainerId, DialError, NextHop, StreamId, TransportPlan};
-use super::stream::{self, PeerConnection};
+use super::stream::{self, StreamTask};
 use super::{Counters, GroupMember, MemberSink};
 use crate::config::Peer;
 use crate::env::mailbox::{self, Receiver, Sender};
@@ -42,7 +42,7 @@ pub(super) enum Event {
 
 pub(super) struct TransportActor {
     container_id: ContainerId,
-    name: Arc<str>,
+    task_name: Arc<str>,
     plan: TransportPlan,
     members: BTreeMap<GroupMember, Arc<dyn MemberSink>>,
     streams: BTreeMap<StreamId, Sender<Envelope>>,
@@ -64,7 +64,7 @@ impl TransportActor {
         let container_id = ContainerId(u128::from(env.entropy.next_u64()) << 64 | u128::from(env.entropy.next_u64()));
         let actor = TransportActor {
             container_id,
-            name: "members".into(),
+            task_name: "members".into(),
             plan: TransportPlan::new(container_id),
             members: BTreeMap::new(),
             streams: BTreeMap::new(),
@@ -75,7 +75,7 @@ impl TransportActor {
             counters,
             env: env.clone(),
         };
-        let name = Arc::clone(&actor.name);
+        let name = Arc::clone(&actor.task_name);
         drop(env.tasks.spawn(TaskKind::RaftPeers, &name, actor.run()));
     }
 
@@ -127,11 +127,11 @@ impl TransportActor {
             }
             Event::Accepted { container, stream } => {
                 let opened = self.plan.opened(container, None, now, &mut actions);
-                self.open(opened, stream, Some(Greeting { container: self.container_id.0 }));
+                self.start_stream_task(opened, stream, Some(Greeting { container: self.container_id.0 }));
             }
             Event::Dialed { address, container, stream } => {
                 let opened = self.plan.opened(container, Some(&address), now, &mut actions);
-                self.open(opened, stream, None);
+                self.start_stream_task(opened, stream, None);
             }
             Event::DialFailed { address, failure } => self.plan.dial_failed(&address, failure, now, &mut actions),
             Event::Frame { stream, frame: Frame::Roster(roster) } => {
@@ -216,17 +216,17 @@ impl TransportActor {
             // An error means that the process is ending.
             let _stopped = events.send(event).await;
         };
-        drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.name, task));
+        drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.task_name, task));
     }
 
     /// Starts the task of a connection that the plan accepted. If `id` is `None`, the plan refused the connection, and
     /// it is closed. `greeting` is sent first on a connection that the other side dialed.
-    fn open(&mut self, id: Option<StreamId>, stream: Stream, greeting: Option<Greeting>) {
+    fn start_stream_task(&mut self, id: Option<StreamId>, stream: Stream, greeting: Option<Greeting>) {
         let Some(id) = id else { return };
         let (queue, envelopes) = mailbox::bounded(QUEUE_MAX);
         self.streams.insert(id, queue);
         let roster = self.roster.subscribe();
-        let connection = PeerConnection { id, greeting, envelopes, roster, events: self.events.clone() };
+        let connection = StreamTask { id, greeting, envelopes, roster, events: self.events.clone() };
         let tasks = self.env.tasks.clone();
         let task = async move {
             tokio::select! {
@@ -234,7 +234,7 @@ impl TransportActor {
                 () = connection.run(stream) => {}
             }
         };
-        drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.name, task));
+        drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.task_name, task));
     }
 
     fn publish_roster(&self) {

@@ -105,7 +105,7 @@ type LocalLinks = BTreeMap<Arc<str>, BTreeMap<MemberId, LocalLink>>;
 /// Handle to the transport of one container; clones share the same transport.
 #[derive(Clone)]
 pub(crate) struct DledgerTransport {
-    envelopes: Sender<Envelope>,
+    envelope_sender: Sender<Envelope>,
     events: Sender<Event>,
     local_links: Arc<watch::Sender<LocalLinks>>,
     counters: Arc<Counters>,
@@ -120,12 +120,12 @@ impl DledgerTransport {
         let env = Env { tasks: env.tasks.child(), ..env.clone() };
         let counters = Arc::new(Counters::default());
         TransportActor::start(&env, (envelope_receiver, event_receiver), events.clone(), Arc::clone(&counters));
-        DledgerTransport { envelopes, events, local_links: Arc::default(), counters, tasks: env.tasks }
+        DledgerTransport { envelope_sender: envelopes, events, local_links: Arc::default(), counters, tasks: env.tasks }
     }
 
     /// Returns the sender for brokers' outgoing envelopes.
-    pub(crate) fn envelopes(&self) -> Sender<Envelope> {
-        self.envelopes.clone()
+    pub(crate) fn envelope_sender(&self) -> Sender<Envelope> {
+        self.envelope_sender.clone()
     }
 
     pub(crate) fn counters(&self) -> &Counters {

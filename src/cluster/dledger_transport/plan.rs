@@ -85,7 +85,7 @@ struct RemoteContainer {
 struct DialTarget {
     dialing: bool,
     failures: u32,
-    due: Duration,
+    next_dial_at: Duration,
 }
 
 #[derive(Debug)]
@@ -95,13 +95,13 @@ pub(super) struct TransportPlan {
     containers: BTreeMap<ContainerId, RemoteContainer>,
     targets: BTreeMap<String, DialTarget>,
     opened: u64,
-    incarnations: u32,
+    last_incarnation: u32,
 }
 
 impl TransportPlan {
     pub(super) fn new(me: ContainerId) -> TransportPlan {
         let (own, containers, targets) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        TransportPlan { container_id: me, local_members: own, containers, targets, opened: 0, incarnations: 0 }
+        TransportPlan { container_id: me, local_members: own, containers, targets, opened: 0, last_incarnation: 0 }
     }
 
     /// Returns the roster of local members to send to other containers.
@@ -114,8 +114,8 @@ impl TransportPlan {
 
     /// Adds a local member that has started.
     pub(super) fn add_member(&mut self, group_member: GroupMember, peers: Vec<Peer>, now: Duration) {
-        self.incarnations += 1;
-        self.local_members.insert(group_member, LocalMember { peers, incarnation: Incarnation(self.incarnations) });
+        self.last_incarnation += 1;
+        self.local_members.insert(group_member, LocalMember { peers, incarnation: Incarnation(self.last_incarnation) });
         self.update_dial_targets(now);
     }
 
@@ -152,14 +152,14 @@ impl TransportPlan {
         }
         let streams = self.containers.values().filter(|other| other.stream.is_some()).count();
         let known = self.containers.get(&container);
-        let before = known.and_then(|known| Some((known.stream?, known.is_outbound)));
-        let lower_dials = self.container_id < container;
-        let keep_existing =
-            before.is_some_and(|(_, was_outbound)| was_outbound != is_outbound && was_outbound == lower_dials);
-        if container == self.container_id || keep_existing || (before.is_none() && streams >= STREAMS_MAX) {
+        let existing_stream = known.and_then(|known| Some((known.stream?, known.is_outbound)));
+        let has_lower_id = self.container_id < container;
+        let keep_existing = existing_stream
+            .is_some_and(|(_, was_outbound)| was_outbound != is_outbound && was_outbound == has_lower_id);
+        if container == self.container_id || keep_existing || (existing_stream.is_none() && streams >= STREAMS_MAX) {
             return None;
         }
-        if let Some((stream, _)) = before {
+        if let Some((stream, _)) = existing_stream {
             actions.push(Action::Close { stream });
         }
         self.opened += 1;
@@ -214,7 +214,7 @@ impl TransportPlan {
             container.stream = None;
         }
         for target in self.targets.values_mut() {
-            target.due = now;
+            target.next_dial_at = now;
         }
         self.update_dial_targets(now);
         self.remove_empty_containers();
@@ -242,7 +242,7 @@ impl TransportPlan {
 
     /// Returns the dials that are due and marks them as in progress.
     pub(super) fn take_due_dials(&mut self, now: Duration) -> Vec<Action> {
-        let due = self.targets.iter_mut().filter(|(_, target)| !target.dialing && target.due <= now);
+        let due = self.targets.iter_mut().filter(|(_, target)| !target.dialing && target.next_dial_at <= now);
         let dial = |(address, target): (&String, &mut DialTarget)| {
             target.dialing = true;
             Action::Dial { address: address.clone() }
@@ -252,7 +252,7 @@ impl TransportPlan {
 
     /// Returns the time at which the next dial is due.
     pub(super) fn next_due(&self) -> Option<Duration> {
-        self.targets.values().filter(|target| !target.dialing).map(|target| target.due).min()
+        self.targets.values().filter(|target| !target.dialing).map(|target| target.next_dial_at).min()
     }
 
     /// Returns the number of open streams.
@@ -283,14 +283,14 @@ impl TransportPlan {
         }
         self.targets.retain(|address, target| target.dialing || wanted.contains_key(address));
         for address in wanted.into_keys() {
-            self.targets.entry(address).or_insert(DialTarget { dialing: false, failures: 0, due: now });
+            self.targets.entry(address).or_insert(DialTarget { dialing: false, failures: 0, next_dial_at: now });
         }
     }
 
     fn back_off(&mut self, address: &str, now: Duration) {
         if let Some(target) = self.targets.get_mut(address) {
             target.dialing = false;
-            target.due = now + BACKOFF_MIN.saturating_mul(1 << target.failures.min(8)).min(BACKOFF_MAX);
+            target.next_dial_at = now + BACKOFF_MIN.saturating_mul(1 << target.failures.min(8)).min(BACKOFF_MAX);
             target.failures = target.failures.saturating_add(1);
         }
         // Drop targets that are no longer needed and were kept only until their dial completed.
@@ -378,7 +378,7 @@ mod tests {
         plan
     }
 
-    fn dials(plan: &mut TransportPlan, millis: u64) -> Vec<String> {
+    fn take_dial_addresses(plan: &mut TransportPlan, millis: u64) -> Vec<String> {
         let address = |action| match action {
             Action::Dial { address } => address,
             other => panic!("{other:?}"),
@@ -393,8 +393,8 @@ mod tests {
     #[test]
     fn missing_peers_are_dialed_immediately_then_with_backoff() {
         let mut plan = plan(5);
-        assert_eq!(dials(&mut plan, 0), ["b:1", "c:1"]);
-        assert_eq!((dials(&mut plan, 9_000).len(), plan.next_due()), (0, None), "one attempt at a time");
+        assert_eq!(take_dial_addresses(&mut plan, 0), ["b:1", "c:1"]);
+        assert_eq!((take_dial_addresses(&mut plan, 9_000).len(), plan.next_due()), (0, None), "one attempt at a time");
         let mut delays = Vec::new();
         let mut now = Duration::ZERO;
         for _ in 0..7 {
@@ -411,17 +411,17 @@ mod tests {
     fn roster_stops_dialing_of_all_its_members() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
-        dials(&mut plan, 0);
+        take_dial_addresses(&mut plan, 0);
         let stream = plan.opened(ContainerId(9), Some("b:1"), now, &mut actions).expect("wanted");
         assert_eq!(plan.next_hop(&group_member("g", 1)), NextHop::None, "no roster has arrived yet");
         plan.apply_roster(stream, roster(&[(1, 1), (2, 1)]), now, &mut actions);
         assert_eq!([1, 2].map(|member| plan.next_hop(&group_member("g", member))), [NextHop::Stream(stream); 2]);
-        assert_eq!((dials(&mut plan, 99_000), actions), (vec![], vec![]));
+        assert_eq!((take_dial_addresses(&mut plan, 99_000), actions), (vec![], vec![]));
         // One member leaves while its container stays, and another restarts with a new incarnation.
         let mut actions = Vec::new();
         plan.apply_roster(stream, roster(&[(2, 2)]), now, &mut actions);
         assert_eq!(actions, [gone(1), gone(2)]);
-        assert_eq!(dials(&mut plan, 0), ["b:1"]);
+        assert_eq!(take_dial_addresses(&mut plan, 0), ["b:1"]);
         // After the stream closes, members are dialed at once and count as stopped only when their ports refuse.
         plan.closed(stream, now);
         assert_eq!((plan.next_hop(&group_member("g", 2)), plan.stream_count()), (NextHop::None, 0));

@@ -58,7 +58,7 @@ pub(super) async fn dial(address: &str, container_id: ContainerId) -> Result<(Co
         _ => DialError::Other,
     };
     let mut stream = connected.map_err(|_| DialError::Other)?.map_err(failure)?;
-    let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, greet(&mut stream, container_id)).await;
+    let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange_greetings(&mut stream, container_id)).await;
     match greeted {
         Ok(Ok(container)) => Ok((container, stream)),
         Ok(Err(error)) => {
@@ -69,7 +69,7 @@ pub(super) async fn dial(address: &str, container_id: ContainerId) -> Result<(Co
     }
 }
 
-async fn greet(stream: &mut Stream, container_id: ContainerId) -> Result<ContainerId, CloseCause> {
+async fn exchange_greetings(stream: &mut Stream, container_id: ContainerId) -> Result<ContainerId, CloseCause> {
     stream.write_all(&Greeting { container: container_id.0 }.encode()).await?;
     let mut response = [0; GREETING_BYTES];
     stream.read_exact(&mut response).await?;
@@ -77,7 +77,7 @@ async fn greet(stream: &mut Stream, container_id: ContainerId) -> Result<Contain
 }
 
 /// The state of the task that serves one stream to another container.
-pub(super) struct PeerConnection {
+pub(super) struct StreamTask {
     pub(super) id: StreamId,
     /// The greeting to send first, if the other side dialed.
     pub(super) greeting: Option<Greeting>,
@@ -87,12 +87,12 @@ pub(super) struct PeerConnection {
     pub(super) events: Sender<Event>,
 }
 
-impl PeerConnection {
+impl StreamTask {
     /// Reads and writes the stream until either direction ends, then reports the close to the transport actor.
     pub(super) async fn run(self, stream: Stream) {
         let remote = stream.remote();
         let (reader, writer) = stream.into_split();
-        let PeerConnection { id, greeting, envelopes, roster, events } = self;
+        let StreamTask { id, greeting, envelopes, roster, events } = self;
         let ended = tokio::select! {
             ended = read(reader, id, &events) => ended,
             ended = write(writer, greeting, envelopes, roster) => ended,

@@ -31,7 +31,7 @@ impl MemberSink for RecordingSink {
 
 /// A container's transport with the member ports it has opened.
 struct Container {
-    members: DledgerTransport,
+    transport: DledgerTransport,
     env: Env,
 }
 
@@ -41,7 +41,7 @@ struct TestMember {
     sink: Arc<RecordingSink>,
     tasks: Tasks,
     handoff_receiver: Receiver<Stream>,
-    members: DledgerTransport,
+    transport: DledgerTransport,
 }
 
 /// Binds a free port for each of `count` members and returns the peers and listeners.
@@ -65,7 +65,7 @@ impl Container {
             pool: IoPool::start(1, 1).unwrap(),
             tasks: Tasks::new(),
         };
-        Container { members: DledgerTransport::start(&env), env }
+        Container { transport: DledgerTransport::start(&env), env }
     }
 
     async fn join(&self, group: &str, member: u32, peers: &[Peer], listener: TcpListener) -> TestMember {
@@ -73,16 +73,16 @@ impl Container {
         let (sink, tasks) = (Arc::<RecordingSink>::default(), self.env.tasks.child());
         let (handoff_sender, handoff_receiver) = handoff();
         let member_sink: Arc<dyn MemberSink> = Arc::clone(&sink) as Arc<dyn MemberSink>;
-        self.members.register(&group_member, peers.to_vec(), member_sink, &LocalLink::new().0).await;
-        self.members.listen(&"owner".into(), listener, &tasks, handoff_sender);
-        TestMember { group_member, sink, tasks, handoff_receiver, members: self.members.clone() }
+        self.transport.register(&group_member, peers.to_vec(), member_sink, &LocalLink::new().0).await;
+        self.transport.listen(&"owner".into(), listener, &tasks, handoff_sender);
+        TestMember { group_member, sink, tasks, handoff_receiver, transport: self.transport.clone() }
     }
 
     /// Simulates a crash of the process.
     async fn kill(self) {
         self.env.tasks.cancel();
         self.env.tasks.ended().await;
-        self.members.stop().await;
+        self.transport.stop().await;
     }
 }
 
@@ -95,7 +95,7 @@ impl TestMember {
             to: MemberId(to),
             message,
         };
-        self.members.envelopes().try_send(envelope).expect("the envelope queue has capacity");
+        self.transport.envelope_sender().try_send(envelope).expect("the envelope queue has capacity");
     }
 
     fn received(&self) -> Vec<String> {
@@ -115,7 +115,7 @@ impl TestMember {
     async fn stop(self) {
         self.tasks.cancel();
         self.tasks.ended().await;
-        self.members.unregister(&self.group_member).await;
+        self.transport.unregister(&self.group_member).await;
     }
 }
 
@@ -128,8 +128,8 @@ async fn wait_until(mut condition: impl FnMut() -> bool) {
     tokio::time::timeout(Duration::from_secs(20), deadline).await.expect("in time");
 }
 
-fn streams(container: &Container) -> u64 {
-    container.members.counters().streams.load(Ordering::Relaxed)
+fn stream_count(container: &Container) -> u64 {
+    container.transport.counters().streams.load(Ordering::Relaxed)
 }
 
 #[tokio::test]
@@ -140,13 +140,13 @@ async fn members_of_one_process_need_no_stream() {
     let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
     one.send_until_received(&zero, 7).await;
     zero.send_until_received(&one, 8).await;
-    let local_links = container.members.local_peers(&zero.group_member);
+    let local_links = container.transport.local_peers(&zero.group_member);
     assert_eq!(local_links.keys().copied().collect::<Vec<_>>(), [MemberId(1)]);
     one.send(0, 9);
     one.stop().await;
     wait_until(|| zero.received().last().is_some_and(|last| last == "n1 gone")).await;
     assert!(zero.received().contains(&"n1 9".to_owned()), "the last message arrives before the stop notification");
-    assert_eq!(container.members.local_peers(&zero.group_member).len(), 0);
+    assert_eq!(container.transport.local_peers(&zero.group_member).len(), 0);
 }
 
 #[tokio::test]
@@ -163,7 +163,7 @@ async fn one_stream_carries_all_groups_of_two_containers_in_both_directions() {
         zero.send_until_received(one, 1).await;
         one.send_until_received(zero, 2).await;
     }
-    wait_until(|| (streams(&left), streams(&right)) == (1, 1)).await;
+    wait_until(|| (stream_count(&left), stream_count(&right)) == (1, 1)).await;
     let received: Vec<String> =
         pairs.iter().flat_map(|(zero, one)| [zero.received(), one.received()]).flatten().collect();
     assert!(received.iter().all(|line| line == "n0 1" || line == "n1 2"), "{received:?}");
@@ -171,7 +171,7 @@ async fn one_stream_carries_all_groups_of_two_containers_in_both_directions() {
         one.stop().await;
         wait_until(|| zero.received().last().is_some_and(|last| last == "n1 gone")).await;
     }
-    wait_until(|| (streams(&left), streams(&right)) == (0, 0)).await;
+    wait_until(|| (stream_count(&left), stream_count(&right)) == (0, 0)).await;
 }
 
 #[tokio::test]
@@ -344,12 +344,13 @@ async fn envelopes_are_accepted_only_from_known_peers_on_their_own_stream() {
     }
     wait_until(|| !zero.received().is_empty()).await;
     assert_eq!(zero.received(), ["n1 1"]);
-    assert_eq!(container.members.counters().dropped.load(Ordering::Relaxed), 5);
+    assert_eq!(container.transport.counters().dropped.load(Ordering::Relaxed), 5);
     // The member moves to another container, and only that container's envelopes are accepted afterwards.
     let mut other = connect_raw(&peers[0].address, 10).await;
     other.write_all(&[roster(&[("g", 1)]), envelope("g", 1, 0, 2)].concat()).await.unwrap();
     wait_until(|| zero.received().len() == 3).await;
     stream.write_all(&envelope("g", 1, 0, 65)).await.unwrap();
-    wait_until(|| container.members.counters().dropped.load(Ordering::Relaxed) >= 6 || streams(&container) == 1).await;
+    wait_until(|| container.transport.counters().dropped.load(Ordering::Relaxed) >= 6 || stream_count(&container) == 1)
+        .await;
     assert_eq!(zero.received(), ["n1 1", "n1 gone", "n1 2"]);
 }

@@ -61,7 +61,7 @@ pub(crate) fn start(
             context: context(),
             identity: config.identity.clone(),
             remote_escape: config.group.remote_escape,
-            rotation: AtomicUsize::new(0),
+            round_robin_counter: AtomicUsize::new(0),
             routes: Mutex::default(),
         });
         let (task_group, task_owner) = (tasks.clone(), Arc::clone(owner));
@@ -80,7 +80,7 @@ struct Bridge {
     identity: BrokerIdentity,
     /// `enableRemoteEscape`.
     remote_escape: bool,
-    rotation: AtomicUsize,
+    round_robin_counter: AtomicUsize,
     routes: Mutex<HashMap<String, CachedRoute>>,
 }
 
@@ -93,7 +93,7 @@ struct CachedRoute {
 /// The masters tried so far for one message, and the last error.
 #[derive(Default)]
 struct Attempts {
-    names: BTreeSet<String>,
+    tried_broker_names: BTreeSet<String>,
     last_error: Option<String>,
 }
 
@@ -126,11 +126,12 @@ impl Bridge {
     }
 
     async fn deliver(&self, message: &EscapeMessage) -> Result<(), String> {
-        let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
+        let rotation = self.round_robin_counter.fetch_add(1, Ordering::Relaxed);
         let mut attempts = Attempts::default();
         let others = self.context.masters.escape_targets(&self.identity).into_iter();
-        let local_masters =
-            others.map(|other| Candidate { name: other.name, address: other.address, queues: None }).collect();
+        let local_masters = others
+            .map(|other| Candidate { name: other.name, address: other.address, write_queue_count: None })
+            .collect();
         if self.try_candidates(message, candidates::round_robin(local_masters, rotation), &mut attempts).await {
             return Ok(());
         }
@@ -153,7 +154,7 @@ impl Bridge {
         attempts: &mut Attempts,
     ) -> bool {
         for candidate in candidates {
-            if !attempts.names.insert(candidate.name.clone()) {
+            if !attempts.tried_broker_names.insert(candidate.name.clone()) {
                 continue;
             }
             match self.try_candidate(message, &candidate).await {
@@ -168,7 +169,7 @@ impl Bridge {
 
     /// Sends to the message's original queue id if the master has that queue, and otherwise to any queue.
     async fn try_candidate(&self, message: &EscapeMessage, to: &Candidate) -> Result<(), String> {
-        let has_queue = to.queues.is_none_or(|queues| message.queue.0 < queues);
+        let has_queue = to.write_queue_count.is_none_or(|queues| message.queue.0 < queues);
         let first = if has_queue { message.queue } else { ANY_QUEUE };
         match self.send(message, to, first).await {
             Ok(()) => Ok(()),

@@ -14,7 +14,7 @@ pub(crate) struct Candidate {
     /// `ip:port`.
     pub address: String,
     /// The number of write queues that it has for the topic, if known.
-    pub queues: Option<i32>,
+    pub write_queue_count: Option<i32>,
 }
 
 /// Returns the writable masters in a route that are in the cluster of `identity` (the forwarding broker) but have
@@ -32,7 +32,7 @@ pub(crate) fn from_route(route: TopicRouteData, identity: &BrokerIdentity, is_ow
     let candidate = |mut data: crate::protocol::body::route::BrokerData| {
         let queues = writable(&data.broker_name)?;
         let address = data.broker_addrs.remove(&BrokerId::MASTER.0)?;
-        Some(Candidate { name: data.broker_name, address, queues: is_own_route.then_some(queues) })
+        Some(Candidate { name: data.broker_name, address, write_queue_count: is_own_route.then_some(queues) })
     };
     others.filter_map(candidate).collect()
 }

@@ -22,7 +22,7 @@ pub(crate) struct EscapeMessage {
     /// The queue id on the originating broker.
     pub queue: QueueId,
     producer_group: String,
-    queues: i32,
+    write_queue_count: i32,
     sys_flag: i32,
     born_timestamp: Millis,
     flag: i32,
@@ -39,7 +39,7 @@ impl EscapeMessage {
     /// The schedule topic accepts no sends, so a message for it goes to its real topic with its delay. The delay of any
     /// other message has already elapsed, so its delay properties are removed. A dead letter goes to its group's retry
     /// topic with the retry limit exceeded, so that the master creates the dead letter topic by its own rules.
-    pub fn new(message: &NewMessage, identity: &BrokerIdentity, queues: i32) -> EscapeMessage {
+    pub fn new(message: &NewMessage, identity: &BrokerIdentity, write_queue_count: i32) -> EscapeMessage {
         let mut properties = String::from_utf8_lossy(&message.properties).into_owned();
         let (mut topic, mut queue) = (message.topic.to_string(), message.queue);
         if topic == topic_name::SCHEDULE {
@@ -64,7 +64,7 @@ impl EscapeMessage {
             topic,
             queue,
             producer_group,
-            queues,
+            write_queue_count,
             // The IPv6 flags describe the host fields of the stored record, and the new record has other hosts.
             sys_flag: message.sys_flag & !(sys_flag::BORN_HOST_V6 | sys_flag::STORE_HOST_V6),
             born_timestamp: message.born,
@@ -89,7 +89,7 @@ impl EscapeMessage {
             producer_group: &self.producer_group,
             topic: &self.topic,
             default_topic: topic_name::AUTO_CREATE,
-            default_topic_queue_nums: self.queues,
+            default_topic_queue_nums: self.write_queue_count,
             queue_id: queue,
             sys_flag: self.sys_flag,
             born_timestamp: self.born_timestamp,

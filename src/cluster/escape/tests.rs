@@ -18,7 +18,7 @@ fn identity() -> BrokerIdentity {
 }
 
 fn candidate(name: &str, queues: Option<i32>) -> Candidate {
-    Candidate { name: name.into(), address: format!("{name}0:1"), queues }
+    Candidate { name: name.into(), address: format!("{name}0:1"), write_queue_count: queues }
 }
 
 #[test]

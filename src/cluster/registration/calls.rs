@@ -85,7 +85,7 @@ fn members(registration: &Registration) -> Command {
 }
 
 fn uses_legacy_requests(registration: &Registration) -> bool {
-    registration.acting_master.is_some_and(|group| group.old_name_servers)
+    registration.acting_master.is_some_and(|group| group.uses_legacy_requests)
 }
 
 fn register(registration: &Registration, body: &EncodedBody) -> Command {
@@ -199,8 +199,8 @@ mod tests {
             is_pre_online: false,
             heartbeat_interval: Duration::from_secs(1),
             not_active_timeout: Duration::from_secs(10),
-            member_period: Duration::from_secs(1),
-            old_name_servers,
+            member_query_interval: Duration::from_secs(1),
+            uses_legacy_requests: old_name_servers,
         };
         Registration {
             identity: BrokerIdentity { cluster: "c".into(), name: "a".into(), id: BrokerId(1) },
@@ -212,7 +212,7 @@ mod tests {
             queries_members: false,
             period: Duration::from_secs(30),
             timeout: Duration::from_secs(24),
-            force: true,
+            force_register: true,
             body: RegisterBrokerBody::default(),
         }
     }

@@ -48,7 +48,7 @@ pub struct Registration {
     pub timeout: Duration,
     /// `forceRegister`: register every period. If false, first check with QUERY_DATA_VERSION whether the NameServer's
     /// topics are current.
-    pub force: bool,
+    pub force_register: bool,
     /// All topics with their version.
     pub body: RegisterBrokerBody,
 }
@@ -65,9 +65,9 @@ pub struct ActingMasterOptions {
     /// `brokerNotActiveTimeoutMillis`: the time without a heartbeat after which NameServers drop the broker.
     pub not_active_timeout: Duration,
     /// `syncBrokerMemberGroupPeriod`: interval of member queries.
-    pub member_period: Duration,
+    pub member_query_interval: Duration,
     /// `compatibleWithOldNameSrv`: whether to send only requests that NameServers before 5.0 also support.
-    pub old_name_servers: bool,
+    pub uses_legacy_requests: bool,
 }
 
 /// A NameServer's refusal to register a master because another master with the same broker name is alive.

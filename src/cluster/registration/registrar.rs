@@ -44,7 +44,7 @@ enum Event {
     Remove(BrokerIdentity, oneshot::Sender<()>),
     AbandonUnregister(BrokerIdentity),
     QueryMembers(BrokerIdentity),
-    SeekMaster(BrokerIdentity, bool),
+    SetMasterLost(BrokerIdentity, bool),
     RemoveAll(oneshot::Sender<()>),
     SetNameServers(Vec<String>),
     CallCompleted { call: Call, outcome: Outcome, connection: Option<Connection> },
@@ -62,10 +62,10 @@ impl Registrar {
         let (events, event_receiver) = mailbox::bounded(QUEUED_EVENTS_MAX);
         let mut plan = RegistrationPlan::default();
         plan.set_name_servers(name_servers, now(&*env.clock));
-        let (publish_status, status) = watch::channel(plan.status());
-        let (publish_masters, masters) = watch::channel(BTreeMap::new());
-        let (publish_members, members) = watch::channel(BTreeMap::new());
-        let (publish_duplicates, duplicates) = watch::channel(BTreeMap::new());
+        let (status_sender, status) = watch::channel(plan.status());
+        let (masters_sender, masters) = watch::channel(BTreeMap::new());
+        let (members_sender, members) = watch::channel(BTreeMap::new());
+        let (duplicates_sender, duplicates) = watch::channel(BTreeMap::new());
         let actor = RegistrarActor {
             plan,
             clock: Arc::clone(&env.clock),
@@ -76,10 +76,10 @@ impl Registrar {
             connections: HashMap::new(),
             update_waiters: Vec::new(),
             removal_waiters: Vec::new(),
-            publish_status,
-            publish_masters,
-            publish_members,
-            publish_duplicates,
+            status_sender,
+            masters_sender,
+            members_sender,
+            duplicates_sender,
             tasks: tasks.clone(),
             owner: Arc::clone(&owner),
         };
@@ -172,8 +172,8 @@ impl Registrar {
     }
 
     /// Sets whether a slave has lost its master. While it has, the NameServers are polled for the master every second.
-    pub async fn seek_master(&self, identity: &BrokerIdentity, seeks_master: bool) {
-        self.send(Event::SeekMaster(identity.clone(), seeks_master)).await;
+    pub async fn set_master_lost(&self, identity: &BrokerIdentity, is_master_lost: bool) {
+        self.send(Event::SetMasterLost(identity.clone(), is_master_lost)).await;
     }
 
     /// Unregisters all brokers, in parallel, within 3 s, and stops the registrar.
@@ -222,10 +222,10 @@ struct RegistrarActor {
     connections: HashMap<String, ConnectionId>,
     update_waiters: Vec<(BrokerIdentity, u64, oneshot::Sender<()>)>,
     removal_waiters: Vec<(Vec<BrokerIdentity>, oneshot::Sender<()>)>,
-    publish_status: watch::Sender<Vec<NameServerStatus>>,
-    publish_masters: watch::Sender<BTreeMap<BrokerIdentity, Upstream>>,
-    publish_members: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
-    publish_duplicates: watch::Sender<BTreeMap<BrokerIdentity, DuplicateMaster>>,
+    status_sender: watch::Sender<Vec<NameServerStatus>>,
+    masters_sender: watch::Sender<BTreeMap<BrokerIdentity, Upstream>>,
+    members_sender: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
+    duplicates_sender: watch::Sender<BTreeMap<BrokerIdentity, DuplicateMaster>>,
     tasks: Tasks,
     owner: Arc<str>,
 }
@@ -249,10 +249,10 @@ impl RegistrarActor {
             for call in self.plan.take_due_calls(now(&*self.clock)) {
                 self.spawn_call(call);
             }
-            publish(&self.publish_status, &self.plan.status());
-            publish(&self.publish_masters, self.plan.masters());
-            publish(&self.publish_members, self.plan.members());
-            publish(&self.publish_duplicates, self.plan.duplicates());
+            publish(&self.status_sender, &self.plan.status());
+            publish(&self.masters_sender, self.plan.masters());
+            publish(&self.members_sender, self.plan.members());
+            publish(&self.duplicates_sender, self.plan.duplicates());
             // Publish first, so that a caller waiting for a removal sees no stale state.
             self.notify_waiters();
         }
@@ -271,8 +271,8 @@ impl RegistrarActor {
                 self.removal_waiters.push((vec![identity], done));
             }
             Event::AbandonUnregister(identity) => self.plan.abandon_unregister(&identity),
-            Event::QueryMembers(identity) => self.plan.query_members(&identity, now),
-            Event::SeekMaster(identity, seeks_master) => self.plan.seek_master(&identity, seeks_master, now),
+            Event::QueryMembers(identity) => self.plan.schedule_member_query(&identity, now),
+            Event::SetMasterLost(identity, is_master_lost) => self.plan.set_master_lost(&identity, is_master_lost, now),
             Event::RemoveAll(done) => {
                 let all = self.plan.brokers();
                 for identity in &all {

@@ -61,7 +61,7 @@ fn registration(name: &str) -> Registration {
         queries_members: false,
         period: Duration::from_secs(30),
         timeout: Duration::from_secs(24),
-        force: true,
+        force_register: true,
         body: RegisterBrokerBody::default(),
     }
 }
@@ -105,11 +105,11 @@ impl Scenario {
         match event {
             Wait(wait) => self.seconds += wait,
             Update(name) => update(registration(name)),
-            UpdateUnforced(name) => update(Registration { force: false, ..registration(name) }),
+            UpdateUnforced(name) => update(Registration { force_register: false, ..registration(name) }),
             UpdateActingMaster(name, is_pre_online) => {
                 update(Registration { acting_master: Some(acting_master_options(is_pre_online)), ..registration(name) })
             }
-            QueryMembers(name) => self.plan.query_members(&identity(name), now),
+            QueryMembers(name) => self.plan.schedule_member_query(&identity(name), now),
             Remove(name) => self.plan.remove(&identity(name)),
             AbandonUnregister(name) => self.plan.abandon_unregister(&identity(name)),
             NameServers(list) => {
@@ -144,8 +144,8 @@ fn acting_master_options(is_pre_online: bool) -> ActingMasterOptions {
         is_pre_online,
         heartbeat_interval: Duration::from_secs(2),
         not_active_timeout: Duration::from_secs(10),
-        member_period: Duration::from_secs(3),
-        old_name_servers: false,
+        member_query_interval: Duration::from_secs(3),
+        uses_legacy_requests: false,
     }
 }
 
@@ -470,7 +470,7 @@ fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<S
     let slave = BrokerIdentity { id, ..identity("a") };
     let now = |seconds| Timestamps { monotonic: Duration::from_secs(seconds), wall: Millis(0) };
     plan.set_name_servers(&["n".into(), "m".into()], now(seconds));
-    plan.update(Registration { identity: slave.clone(), id, force: false, ..registration("a") }, now(seconds));
+    plan.update(Registration { identity: slave.clone(), id, force_register: false, ..registration("a") }, now(seconds));
     for (server, master, wait) in responses {
         sent.extend(plan.take_due_calls(now(seconds)).iter().map(describe_call));
         let named = |name: &str| Upstream {
@@ -511,7 +511,7 @@ fn slave_polls_for_a_lost_master_until_it_is_found() {
     let slave = BrokerIdentity { id, ..identity("a") };
     let now = |seconds| Timestamps { monotonic: Duration::from_secs(seconds), wall: Millis(0) };
     plan.set_name_servers(&["n".into()], now(0));
-    plan.update(Registration { identity: slave.clone(), id, force: false, ..registration("a") }, now(0));
+    plan.update(Registration { identity: slave.clone(), id, force_register: false, ..registration("a") }, now(0));
     let named = Outcome::Master(Upstream { address: Some("old".to_owned()), ha_address: None, local_link: None });
     let sent_calls = |plan: &mut RegistrationPlan, from: u64, to: u64| {
         let mut sent = Vec::new();
@@ -524,8 +524,8 @@ fn slave_polls_for_a_lost_master_until_it_is_found() {
         sent
     };
     assert_eq!(sent_calls(&mut plan, 0, 10), [(0, CallKind::Register)]);
-    plan.seek_master(&BrokerIdentity { id, ..identity("a") }, true, now(10));
+    plan.set_master_lost(&BrokerIdentity { id, ..identity("a") }, true, now(10));
     assert_eq!(sent_calls(&mut plan, 10, 13), [10, 11, 12].map(|seconds| (seconds, CallKind::Register)));
-    plan.seek_master(&BrokerIdentity { id, ..identity("a") }, false, now(13));
+    plan.set_master_lost(&BrokerIdentity { id, ..identity("a") }, false, now(13));
     assert_eq!(sent_calls(&mut plan, 13, 50), [(13, CallKind::Query), (43, CallKind::Query)]);
 }

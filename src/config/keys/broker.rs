@@ -7,16 +7,16 @@
 use super::{I32_MAX, Key, Kind, MAIN_PORT, PORT, bytes, int, millis};
 
 const MIB: i64 = 1 << 20;
-const HOUR: i64 = 3_600_000;
+const HOUR_MILLIS: i64 = 3_600_000;
 
 pub(super) const KEYS: &[Key] = &[
-    Key::computed(
+    Key::with_derived_default(
         "include",
         Kind::Path,
         "none",
         "Java .conf file to load; keys in this table override it. Allowed only in [[broker]].",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "namesrvAddr",
         Kind::Addresses,
         "namesrvAddr of [container]",
@@ -43,15 +43,15 @@ pub(super) const KEYS: &[Key] = &[
         "6888",
         "Port for clients. The broker also listens on listenPort - 2, the fast (VIP) port.",
     ),
-    Key::computed("haListenPort", PORT, "listenPort + 1", "Port from which slaves replicate."),
-    Key::computed(
+    Key::with_derived_default("haListenPort", PORT, "listenPort + 1", "Port from which slaves replicate."),
+    Key::with_derived_default(
         "brokerIP1",
         Kind::Host,
         "the first non-loopback address of this machine",
         "Address advertised to clients and stored in every message. For a host name, messages store the address \
          that it resolves to when the broker starts.",
     ),
-    Key::computed("brokerIP2", Kind::Host, "brokerIP1", "Address advertised to slaves."),
+    Key::with_derived_default("brokerIP2", Kind::Host, "brokerIP1", "Address advertised to slaves."),
     Key::new("brokerPermission", int(0, 7), "6", "6 read and write, 4 read only, 2 write only.").reloadable(),
     Key::new("autoCreateTopicEnable", Kind::Bool, "true", "Create an unknown topic when a message is sent to it.")
         .reloadable(),
@@ -93,8 +93,13 @@ pub(super) const KEYS: &[Key] = &[
         "Hold a pull that finds no messages until one arrives or the client's timeout expires.",
     )
     .reloadable(),
-    Key::new("shortPollingTimeMills", millis(1, HOUR), "1000", "How long a pull is held when long polling is off.")
-        .reloadable(),
+    Key::new(
+        "shortPollingTimeMills",
+        millis(1, HOUR_MILLIS),
+        "1000",
+        "How long a pull is held when long polling is off.",
+    )
+    .reloadable(),
     Key::new(
         "notifyConsumerIdsChangedEnable",
         Kind::Bool,
@@ -111,7 +116,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .reloadable(),
     Key::new("slaveReadEnable", Kind::Bool, "false", "Redirect consumers that lag far behind to a slave.").reloadable(),
-    Key::new("flushConsumerOffsetInterval", millis(100, HOUR), "5000", "How often consumer offsets are saved."),
+    Key::new("flushConsumerOffsetInterval", millis(100, HOUR_MILLIS), "5000", "How often consumer offsets are saved."),
     Key::new(
         "registerNameServerPeriod",
         millis(10_000, 60_000),
@@ -119,19 +124,19 @@ pub(super) const KEYS: &[Key] = &[
         "How often the broker registers at the NameServers.",
     )
     .clamped(),
-    Key::new("registerBrokerTimeoutMills", millis(100, HOUR), "24000", "How long one registration may take.")
+    Key::new("registerBrokerTimeoutMills", millis(100, HOUR_MILLIS), "24000", "How long one registration may take.")
         .reloadable(),
     Key::new("forceRegister", Kind::Bool, "true", "Register in every period, even if nothing has changed.")
         .reloadable(),
     Key::new(
         "brokerHeartbeatInterval",
-        millis(100, HOUR),
+        millis(100, HOUR_MILLIS),
         "1000",
         "Interval between heartbeats to the NameServers, which are sent in addition to registrations.",
     ),
     Key::idle(
         "sendHeartbeatTimeoutMillis",
-        millis(10, HOUR),
+        millis(10, HOUR_MILLIS),
         "1000",
         "Not needed: the broker sends heartbeats to NameServers without waiting for a response.",
     ),
@@ -150,7 +155,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "waitTimeMillsInSendQueue",
-        millis(1, HOUR),
+        millis(1, HOUR_MILLIS),
         "200",
         "A send that has waited this long because commit log writes stalled gets a busy response and is not stored.",
     )

@@ -17,7 +17,7 @@ pub(super) const CONTAINER: &[Key] = &[
         "Admin port of the container (mqadmin addBroker, removeBroker, getBrokerConfig). listenPort - 2 serves the \
          same requests.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "namesrvAddr",
         Kind::Addresses,
         "the brokers' namesrvAddr (only without [namesrv]), else the NAMESRV_ADDR environment variable, else the \
@@ -51,14 +51,14 @@ pub(super) const CONTAINER: &[Key] = &[
         "120",
         "A connection without traffic for this long is closed.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "serverWorkerThreads",
         int(1, 1024),
         "the number of processors, at most 8",
         "Number of worker threads in the runtime that all brokers share. One extra thread is kept in reserve in \
          case a disk hangs.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "rocketmqHome",
         Kind::Path,
         "the ROCKETMQ_HOME environment variable, else none",
@@ -101,7 +101,7 @@ pub(super) const CONTAINER: &[Key] = &[
         "Maximum number of unsent responses on one connection. At the limit, the server stops reading requests from \
          that connection.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "log.file",
         Kind::Path,
         "none, the log goes to stderr",
@@ -120,8 +120,13 @@ pub(super) const HTTP: &[Key] = &[Key::new(
 
 pub(super) const NAMESRV: &[Key] = &[
     Key::new("listenPort", PORT, "9876", "Port of the embedded NameServer."),
-    Key::computed("bindAddress", Kind::Ip, "bindAddress of [container]", "Address on which the NameServer listens."),
-    Key::computed(
+    Key::with_derived_default(
+        "bindAddress",
+        Kind::Ip,
+        "bindAddress of [container]",
+        "Address on which the NameServer listens.",
+    ),
+    Key::with_derived_default(
         "kvConfigPath",
         Kind::Path,
         "$HOME/namesrv/kvConfig.json",

@@ -6,33 +6,38 @@
 use super::{Key, Kind, millis};
 
 pub(super) const KEYS: &[Key] = &[
-    Key::computed(
+    Key::with_derived_default(
         "controllerDLegerGroup",
         Kind::Name,
         "`controller`",
         "Name of the Controller group. It must be the same on all Controllers.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "controllerDLegerPeers",
         Kind::Peers,
         "one Controller, on port 9878 of this machine",
         "The one, three or five Controllers of the group, with the addresses at which brokers, tools and other \
          Controllers reach them. This Controller listens on the port of its own entry.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "controllerDLegerSelfId",
         Kind::Member,
         "the only peer, if there is just one",
         "Id of this Controller in controllerDLegerPeers.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "controllerStorePath",
         Kind::Path,
         "$HOME/DLedgerController",
         "Directory for the Controller's state. Each Controller uses its own subdirectory, such as controller-n0 for \
          n0.",
     ),
-    Key::computed("bindAddress", Kind::Ip, "bindAddress of [container]", "Address on which the Controller listens."),
+    Key::with_derived_default(
+        "bindAddress",
+        Kind::Ip,
+        "bindAddress of [container]",
+        "Address on which the Controller listens.",
+    ),
     Key::new(
         "enableElectUncleanMaster",
         Kind::Bool,
@@ -86,7 +91,7 @@ pub(super) const KEYS: &[Key] = &[
          identifiers; no port is opened for them.",
     ),
     Key::new("jRaftServerId", Kind::Address, "localhost:9880", "This Controller's entry in jRaftInitConf."),
-    Key::computed(
+    Key::with_derived_default(
         "configStorePath",
         Kind::Path,
         "none",
@@ -102,7 +107,7 @@ pub(super) const KEYS: &[Key] = &[
 ];
 
 /// The remaining keys of Java's `ControllerConfig` and `JraftConfig`.
-pub(super) const KNOWN_TO_JAVA: &str = "
+pub(super) const JAVA_KEY_NAMES: &str = "
     controllerRequestThreadPoolQueueCapacity controllerThreadPoolNums electMasterMaxRetryCount isProcessReadEvent
     jRaftElectionTimeoutMs jRaftScanWaitTimeoutMs jRaftSnapshotIntervalSecs listenPort mappedFileSize
     metricGrpcExporterIntervalInMills metricGrpcExporterTimeOutInMills metricLoggingExporterIntervalInMills metricsExporterType

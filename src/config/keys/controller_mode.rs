@@ -4,7 +4,7 @@
 
 use super::{Key, Kind, int, millis};
 
-const HOUR: i64 = 3_600_000;
+const HOUR_MILLIS: i64 = 3_600_000;
 
 pub(super) const KEYS: &[Key] = &[
     Key::new(
@@ -22,14 +22,14 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "controllerHeartBeatTimeoutMills",
-        millis(100, HOUR),
+        millis(100, HOUR_MILLIS),
         "10000",
         "Time without a heartbeat after which the Controller replaces this broker as master. The broker stops \
          accepting messages before that.",
     ),
     Key::new(
         "syncBrokerMetadataPeriod",
-        millis(10, HOUR),
+        millis(10, HOUR_MILLIS),
         "5000",
         "Maximum interval between queries to the Controller for the current master. Every heartbeat also counts as \
          a query.",
@@ -43,7 +43,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "haMaxTimeSlaveNotCatchup",
-        millis(10, HOUR),
+        millis(10, HOUR_MILLIS),
         "15000",
         "A slave that lags for longer than this is removed from the SyncStateSet. A slave that disconnects is \
          removed immediately.",
@@ -61,13 +61,13 @@ pub(super) const KEYS: &[Key] = &[
         "2147483647",
         "Among replicas with equal commit logs, the one with the smallest value is elected.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "storePathBrokerIdentity",
         Kind::Path,
         "brokerIdentity under storePathRootDir",
         "File that stores the broker id assigned by the Controller.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "storePathEpochFile",
         Kind::Path,
         "epochFileCheckpoint under storePathRootDir",

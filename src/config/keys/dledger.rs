@@ -13,7 +13,7 @@ pub(super) const KEYS: &[Key] = &[
         "Make the broker a member of a DLedger group, which elects its leader and acknowledges a message once a \
          majority has it. brokerRole, brokerId and haListenPort are then ignored.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "dLegerGroup",
         Kind::Name,
         "brokerName",

@@ -2,7 +2,7 @@
 
 use super::{Key, Kind, millis};
 
-const HOUR: i64 = 3_600_000;
+const HOUR_MILLIS: i64 = 3_600_000;
 
 pub(super) const KEYS: &[Key] = &[
     Key::new(
@@ -34,14 +34,14 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "brokerNotActiveTimeoutMillis",
-        millis(1000, HOUR),
+        millis(1000, HOUR_MILLIS),
         "10000",
         "With enableSlaveActingMaster, the time without a heartbeat after which the NameServers unregister this \
          broker.",
     ),
     Key::new(
         "syncBrokerMemberGroupPeriod",
-        millis(100, HOUR),
+        millis(100, HOUR_MILLIS),
         "1000",
         "With enableSlaveActingMaster, how often the broker fetches the members of its group from the NameServers.",
     ),

@@ -53,12 +53,12 @@ pub(super) const OBSOLETE_KEYS: &[(&str, &str)] = &[
 ];
 
 /// Returns the keys that Java accepts in `section`, except the refused ones. The result may include implemented keys.
-pub(super) fn names(section: Section) -> impl Iterator<Item = &'static str> {
+pub(super) fn key_names(section: Section) -> impl Iterator<Item = &'static str> {
     let lists: &[&'static str] = match section {
         Section::Container => &[CONTAINER_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Http => &[],
-        Section::Proxy => &[super::proxy::KNOWN_TO_JAVA, AUTH_CONFIG],
-        Section::Controller => &[super::controller::KNOWN_TO_JAVA, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
+        Section::Proxy => &[super::proxy::JAVA_KEY_NAMES, AUTH_CONFIG],
+        Section::Controller => &[super::controller::JAVA_KEY_NAMES, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Namesrv => &[NAMESRV_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Broker => &[
             BROKER_CONFIG,

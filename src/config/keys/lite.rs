@@ -5,7 +5,7 @@
 
 use super::{Key, Kind, int, millis};
 
-const YEAR: i64 = 365 * 24 * 3_600_000;
+const YEAR_MILLIS: i64 = 365 * 24 * 3_600_000;
 
 pub(super) const KEYS: &[Key] = &[
     Key::new(
@@ -31,21 +31,21 @@ pub(super) const KEYS: &[Key] = &[
     .reloadable(),
     Key::new(
         "liteSubscriptionCheckTimeoutMills",
-        millis(1, YEAR),
+        millis(1, YEAR_MILLIS),
         "180000",
         "Time of inactivity after which a client loses its lite topic subscriptions.",
     )
     .reloadable(),
     Key::new(
         "liteTtlCheckInterval",
-        millis(1, YEAR),
+        millis(1, YEAR_MILLIS),
         "120000",
         "Interval between checks for expired lite topics (lite.topic.expiration).",
     )
     .reloadable(),
     Key::new(
         "minLiteTTl",
-        millis(0, YEAR),
+        millis(0, YEAR_MILLIS),
         "900000",
         "Minimum time before a lite topic expires, counted from its last message and from the broker's start.",
     )

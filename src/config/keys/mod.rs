@@ -95,7 +95,7 @@ impl Section {
 
     /// Returns the keys that Java 5.5.0 accepts and mqcontainer does not implement.
     pub fn known_to_java(self) -> impl Iterator<Item = &'static str> {
-        java::names(self).filter(move |name| self.key(name).is_none())
+        java::key_names(self).filter(move |name| self.key(name).is_none())
     }
 
     /// Returns the keys that are common in published files but that RocketMQ 5 does not read, each with its warning.
@@ -213,7 +213,7 @@ impl Key {
     }
 
     /// Creates a key whose default is derived from other values, as `description` explains.
-    const fn computed(name: &'static str, kind: Kind, description: &'static str, doc: &'static str) -> Key {
+    const fn with_derived_default(name: &'static str, kind: Kind, description: &'static str, doc: &'static str) -> Key {
         Key { default: Default::Computed(description), ..Key::new(name, kind, "", doc) }
     }
 

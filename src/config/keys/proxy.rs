@@ -7,17 +7,27 @@ use super::store::DELAY_LEVELS;
 use super::{I32_MAX, Key, Kind, PORT, Refused, bytes, int, millis};
 use crate::config::units::TimeUnit;
 
-const DAY: i64 = 86_400_000;
+const DAY_MILLIS: i64 = 86_400_000;
 
 pub(super) const KEYS: &[Key] = &[
-    Key::computed("include", Kind::Path, "none", "Java rmq-proxy.json file to load; keys in this table override it."),
-    Key::computed(
+    Key::with_derived_default(
+        "include",
+        Kind::Path,
+        "none",
+        "Java rmq-proxy.json file to load; keys in this table override it.",
+    ),
+    Key::with_derived_default(
         "namesrvAddr",
         Kind::Addresses,
         "namesrvAddr of [container]",
         "NameServers of the cluster behind the Proxy.",
     ),
-    Key::computed("bindAddress", Kind::Ip, "bindAddress of [container]", "Address on which the Proxy listens."),
+    Key::with_derived_default(
+        "bindAddress",
+        Kind::Ip,
+        "bindAddress of [container]",
+        "Address on which the Proxy listens.",
+    ),
     Key::new(
         "proxyMode",
         Kind::Words(&["CLUSTER", "LOCAL", "cluster", "local"]),
@@ -25,7 +35,7 @@ pub(super) const KEYS: &[Key] = &[
         "In an rmq-proxy.json passed with -c, LOCAL also runs the broker in brokerConfigPath. Elsewhere the two \
          modes are equivalent.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "brokerConfigPath",
         Kind::Path,
         "$ROCKETMQ_HOME/conf/broker.conf",
@@ -54,13 +64,13 @@ pub(super) const KEYS: &[Key] = &[
         "true",
         "Make a self-signed certificate at each start instead of reading one.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "tlsCertPath",
         Kind::Path,
         "$ROCKETMQ_HOME/conf/tls/rocketmq.crt",
         "PEM file with the certificate chain, starting with the Proxy's certificate.",
     ),
-    Key::computed(
+    Key::with_derived_default(
         "tlsKeyPath",
         Kind::Path,
         "$ROCKETMQ_HOME/conf/tls/rocketmq.key",
@@ -68,7 +78,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "tlsCertWatchIntervalMs",
-        millis(10, 365 * DAY),
+        millis(10, 365 * DAY_MILLIS),
         "1h",
         "How often the certificate and key files are reloaded.",
     ),
@@ -101,7 +111,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "topics.broker_absence_timeout",
-        millis(0, 365 * DAY),
+        millis(0, 365 * DAY_MILLIS),
         "10m",
         "When a broker has no writable master, how long sends to its message groups and lite topics are rejected \
          before they are routed to other queues. 0 reroutes them immediately, as Java does.",
@@ -136,7 +146,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "maxDelayTimeMills",
-        millis(0, 3650 * DAY),
+        millis(0, 3650 * DAY_MILLIS),
         "24h",
         "Maximum delay of a message; 0 leaves the limit to the broker.",
     ),
@@ -155,31 +165,36 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "defaultInvisibleTimeMills",
-        millis(1_000, DAY),
+        millis(1_000, DAY_MILLIS),
         "60s",
         "How long an mqcontainer broker keeps a push consumer's message invisible unless the Proxy renews it.",
     ),
     Key::new(
         "renewMaxTimeMillis",
-        millis(1, 365 * DAY),
+        millis(1, 365 * DAY_MILLIS),
         "3h",
         "Maximum total time for which the Proxy renews a push consumer's message.",
     ),
     Key::new(
         "minInvisibleTimeMillsForRecv",
-        millis(0, DAY),
+        millis(0, DAY_MILLIS),
         "10s",
         "Shortest invisible time that a simple consumer may ask for.",
     ),
-    Key::new("maxInvisibleTimeMills", millis(0, 365 * DAY), "12h", "Longest invisible time; 0 is no limit."),
+    Key::new("maxInvisibleTimeMills", millis(0, 365 * DAY_MILLIS), "12h", "Longest invisible time; 0 is no limit."),
     Key::new(
         "grpcClientConsumerMinLongPollingTimeoutMillis",
-        millis(0, DAY),
+        millis(0, DAY_MILLIS),
         "5s",
         "Minimum long polling time. A call whose deadline is too close for this minimum waits for the time that it \
          requests.",
     ),
-    Key::new("grpcClientConsumerMaxLongPollingTimeoutMillis", millis(1, DAY), "20s", "Maximum long polling time."),
+    Key::new(
+        "grpcClientConsumerMaxLongPollingTimeoutMillis",
+        millis(1, DAY_MILLIS),
+        "20s",
+        "Maximum long polling time.",
+    ),
     Key::new(
         "grpcClientConsumerLongPollingBatchSize",
         int(1, I32_MAX),
@@ -194,11 +209,16 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "grpcClientProducerBackoffInitialMillis",
-        millis(0, DAY),
+        millis(0, DAY_MILLIS),
         "10",
         "Initial backoff of a throttled producer.",
     ),
-    Key::new("grpcClientProducerBackoffMaxMillis", millis(0, DAY), "1000", "Maximum backoff of a throttled producer."),
+    Key::new(
+        "grpcClientProducerBackoffMaxMillis",
+        millis(0, DAY_MILLIS),
+        "1000",
+        "Maximum backoff of a throttled producer.",
+    ),
     Key::new(
         "grpcClientProducerBackoffMultiplier",
         int(1, 1_000),
@@ -207,14 +227,14 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "channelExpiredTimeout",
-        millis(1, DAY),
+        millis(1, DAY_MILLIS),
         "120s",
         "The session of a gRPC client expires after this long without a call, unless the client holds messages and \
          is calling another Proxy.",
     ),
     Key::new(
         "grpcClientIdleTimeMills",
-        millis(1, DAY),
+        millis(1, DAY_MILLIS),
         "120s",
         "A connection without calls for this long is closed; one with open streams is pinged.",
     ),
@@ -261,7 +281,7 @@ pub(super) const REFUSED: &[Refused] = &[
 ];
 
 /// The fields of Java 5.5.0's `ProxyConfig`.
-pub(super) const KNOWN_TO_JAVA: &str = "
+pub(super) const JAVA_KEY_NAMES: &str = "
     aclCacheExpiredSeconds aclCacheMaxNum aclCacheRefreshSeconds brokerConfigPath channelExpiredInSeconds
     channelExpiredTimeout consumerProcessorThreadPoolNums consumerProcessorThreadPoolQueueCapacity
     contextExpiredInSeconds defaultInvisibleTimeMills detectInterval detectTimeout enableAclRpcHookForClusterMode

@@ -4,7 +4,7 @@ use super::{Key, Kind, bytes, int, millis};
 
 const KIB: i64 = 1 << 10;
 const MIB: i64 = 1 << 20;
-const HOUR: i64 = 3_600_000;
+const HOUR_MILLIS: i64 = 3_600_000;
 
 pub(super) const KEYS: &[Key] = &[
     Key::new("totalReplicas", int(1, 1000), "1", "Number of replicas in the broker group, including the master."),
@@ -31,7 +31,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "slaveTimeout",
-        millis(1, HOUR),
+        millis(1, HOUR_MILLIS),
         "3000",
         "How long a SYNC_MASTER waits for its slaves before it responds with FLUSH_SLAVE_TIMEOUT.",
     ),
@@ -44,13 +44,13 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "haSendHeartbeatInterval",
-        millis(10, HOUR),
+        millis(10, HOUR_MILLIS),
         "5000",
         "Idle time on a replication connection after which a heartbeat is sent.",
     ),
     Key::new(
         "haHousekeepingInterval",
-        millis(10, HOUR),
+        millis(10, HOUR_MILLIS),
         "20000",
         "Idle time after which a replication connection is closed.",
     ),

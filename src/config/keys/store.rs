@@ -9,19 +9,24 @@ use crate::config::units::TimeUnit;
 
 const KIB: i64 = 1 << 10;
 const MIB: i64 = 1 << 20;
-const HOUR: i64 = 3_600_000;
-const DAY: i64 = 24 * HOUR;
+const HOUR_MILLIS: i64 = 3_600_000;
+const DAY_MILLIS: i64 = 24 * HOUR_MILLIS;
 
 pub(super) const DELAY_LEVELS: &str = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h";
 
 pub(super) const KEYS: &[Key] = &[
-    Key::computed(
+    Key::with_derived_default(
         "storePathRootDir",
         Kind::Path,
         "$HOME/store",
         "Root directory of the broker's store. No two brokers may share it.",
     ),
-    Key::computed("storePathCommitLog", Kind::Path, "commitlog under storePathRootDir", "Directory of the commit log."),
+    Key::with_derived_default(
+        "storePathCommitLog",
+        Kind::Path,
+        "commitlog under storePathRootDir",
+        "Directory of the commit log.",
+    ),
     Key::new(
         "mappedFileSizeCommitLog",
         bytes(4 * KIB, I32_MAX),
@@ -42,7 +47,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "flushIntervalCommitLog",
-        millis(1, HOUR),
+        millis(1, HOUR_MILLIS),
         "500",
         "With ASYNC_FLUSH, the interval between fsyncs of the commit log. A flush starts sooner when 8 MiB are \
          pending.",
@@ -57,14 +62,14 @@ pub(super) const KEYS: &[Key] = &[
     .reloadable(),
     Key::new(
         "flushCommitLogThoroughInterval",
-        millis(1, DAY),
+        millis(1, DAY_MILLIS),
         "10000",
         "With ASYNC_FLUSH, how often the commit log is fsynced regardless of how little data is pending.",
     )
     .reloadable(),
     Key::idle(
         "flushIntervalConsumeQueue",
-        millis(1, HOUR),
+        millis(1, HOUR_MILLIS),
         "1000",
         "Not needed: consume queues are fsynced together, at least every flushConsumeQueueThoroughInterval, and \
          entries lost in a crash are rebuilt from the commit log.",
@@ -77,14 +82,14 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "flushConsumeQueueThoroughInterval",
-        millis(1, DAY),
+        millis(1, DAY_MILLIS),
         "60000",
         "How often all pending consume queue data is fsynced.",
     )
     .reloadable(),
     Key::new(
         "syncFlushTimeout",
-        millis(1, HOUR),
+        millis(1, HOUR_MILLIS),
         "5000",
         "With SYNC_FLUSH, how long a send waits for the fsync before the broker responds with FLUSH_DISK_TIMEOUT.",
     )
@@ -102,14 +107,14 @@ pub(super) const KEYS: &[Key] = &[
         .reloadable(),
     Key::idle(
         "deleteCommitLogFilesInterval",
-        millis(0, HOUR),
+        millis(0, HOUR_MILLIS),
         "100",
         "Not needed: files are deleted in the background, without blocking the broker.",
     ),
-    Key::new("cleanResourceInterval", millis(100, DAY), "10000", "Interval between checks for files to delete."),
+    Key::new("cleanResourceInterval", millis(100, DAY_MILLIS), "10000", "Interval between checks for files to delete."),
     Key::idle(
         "destroyMapedFileIntervalForcibly",
-        millis(0, DAY),
+        millis(0, DAY_MILLIS),
         "120000",
         "Not needed: a read in progress continues after its file is deleted, and deletion does not wait for it.",
     ),
@@ -214,7 +219,7 @@ pub(super) const KEYS: &[Key] = &[
     .reloadable(),
     Key::new(
         "osPageCacheBusyTimeOutMills",
-        millis(1, HOUR),
+        millis(1, HOUR_MILLIS),
         "1000",
         "While a commit log write has been in progress for this long, new sends get a busy response.",
     )
@@ -222,7 +227,7 @@ pub(super) const KEYS: &[Key] = &[
     Key::new("messageDelayLevel", Kind::Delays, DELAY_LEVELS, "The delay levels, level 1 first."),
     Key::new(
         "flushDelayOffsetInterval",
-        millis(100, HOUR),
+        millis(100, HOUR_MILLIS),
         "10000",
         "How often the delivery offsets of the delay levels are saved.",
     ),

@@ -2,19 +2,19 @@
 
 use super::{Key, int, millis};
 
-const YEAR: i64 = 365 * 24 * 3_600_000;
+const YEAR_MILLIS: i64 = 365 * 24 * 3_600_000;
 
 pub(super) const KEYS: &[Key] = &[
     Key::new(
         "transactionTimeOut",
-        millis(0, YEAR),
+        millis(0, YEAR_MILLIS),
         "6000",
         "How long a transaction is open before its producer group may be asked about it.",
     )
     .reloadable(),
     Key::new(
         "transactionCheckInterval",
-        millis(1, YEAR),
+        millis(1, YEAR_MILLIS),
         "30000",
         "Interval between check-backs for open transactions.",
     )

@@ -7,7 +7,7 @@ use super::{diagnostic_lines, fake_host, load};
 use crate::config::{Broker, Config, Dledger, Peer, Ports, Role, summary};
 
 /// Java's stock DLedger file, with additions that are typical of real deployments.
-const STOCK: &str = "\
+const STOCK_JAVA_CONF: &str = "\
 brokerClusterName = RaftCluster
 brokerName=RaftNode00
 listenPort=30911
@@ -36,7 +36,7 @@ listenPort = 20911
 ";
 
 fn config(text: &str) -> Config {
-    match load(text, &fake_host(&[("n0.conf", STOCK)], &[])) {
+    match load(text, &fake_host(&[("n0.conf", STOCK_JAVA_CONF)], &[])) {
         Ok((config, _)) => config,
         Err(errors) => panic!("{errors}"),
     }
@@ -222,7 +222,7 @@ fn broker_names_and_dledger_groups_map_one_to_one() {
 #[test]
 fn an_added_member_is_checked_for_port_collisions() {
     let text = "[[broker]]\nbrokerName = \"a\"\nlistenPort = 40910";
-    let host_env = fake_host(&[("n0.conf", STOCK)], &[]);
+    let host_env = fake_host(&[("n0.conf", STOCK_JAVA_CONF)], &[]);
     let config = config(text);
     let (new, _) = config.broker_from_conf(Path::new("n0.conf"), &host_env).expect("a valid configuration");
     let clashes = config.check_neighbours(&config.brokers, &new).expect_err("a clash");

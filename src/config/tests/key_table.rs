@@ -56,7 +56,7 @@ fn every_key_is_unique_and_has_a_valid_default() {
 fn every_key_is_readable_at_its_bounds() {
     for section in Section::ALL {
         for key in section.keys().filter(|key| key.name != "include") {
-            for value in samples(key) {
+            for value in sample_toml_values(key) {
                 let header = match section {
                     Section::Broker => "[[broker]]\nbrokerName = \"sample\"".to_owned(),
                     other => format!("[namesrv]\n{}", if other == Section::Namesrv { "" } else { other.title() }),
@@ -77,7 +77,7 @@ fn assert_only_cross_key_errors(errors: &Errors, key: &Key) {
     assert!(!text.contains("expected") && !text.contains("unknown"), "{}: {text}", key.name);
 }
 
-fn samples(key: &Key) -> Vec<String> {
+fn sample_toml_values(key: &Key) -> Vec<String> {
     match key.kind {
         Kind::Bool => vec!["true".into(), "false".into()],
         Kind::Int { min, max } | Kind::Bytes { min, max } | Kind::Time { min, max, .. } => {

@@ -8,7 +8,7 @@ use super::{diagnostic_lines, fake_host, load};
 use crate::config::{BUILT_IN, Broker, Config, FlushDiskType, Ports, Replication, Role, summary};
 
 /// A file in the style of Java's stock files, with typical user additions.
-const STOCK: &str = "\
+const STOCK_JAVA_CONF: &str = "\
 # A broker of the default cluster
 brokerClusterName = DefaultCluster
 brokerName = broker-b
@@ -26,12 +26,12 @@ sendMessageThreadPoolNums=16
 
 /// Loads `text` with `broker-b.conf` available and compares the errors or warnings.
 fn check(text: &str, expected: &[&str]) {
-    let host_env = fake_host(&[("broker-b.conf", STOCK)], &[("HOME", "/home/mq")]);
+    let host_env = fake_host(&[("broker-b.conf", STOCK_JAVA_CONF)], &[("HOME", "/home/mq")]);
     assert_eq!(diagnostic_lines(load(text, &host_env)), expected, "{text}");
 }
 
 fn config(text: &str) -> Config {
-    let host_env = fake_host(&[("broker-b.conf", STOCK)], &[("HOME", "/home/mq")]);
+    let host_env = fake_host(&[("broker-b.conf", STOCK_JAVA_CONF)], &[("HOME", "/home/mq")]);
     match load(text, &host_env) {
         Ok((config, _)) => config,
         Err(errors) => panic!("{errors}"),
@@ -383,7 +383,7 @@ fn one_key_is_warned_about_once() {
 fn a_broker_is_added_from_a_file_and_checked_against_the_running_ones() {
     let text = "[defaults]\nregionId = \"r\"\n[[broker]]\nbrokerName = \"a\"\nlistenPort = 20910\nstorePathRootDir = \
          \"/data\"";
-    let host_env = fake_host(&[("broker-b.conf", STOCK), ("bad.conf", "brokerId=x")], &[]);
+    let host_env = fake_host(&[("broker-b.conf", STOCK_JAVA_CONF), ("bad.conf", "brokerId=x")], &[]);
     let (config, _) = load(text, &host_env).expect("a valid configuration");
     let (new, warnings) =
         config.broker_from_conf(Path::new("broker-b.conf"), &host_env).expect("a valid configuration");

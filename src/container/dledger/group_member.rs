@@ -58,8 +58,8 @@ impl DledgerMember {
 
     /// Makes the started broker reachable for the other members. `owner` is its name in logs.
     pub(crate) async fn register(&mut self, owner: &Arc<str>, started: &StartedBroker) {
-        let member = Arc::new(started.handle.clone());
-        self.transport.register(&self.group_member, self.peers.clone(), member, &started.local_link).await;
+        let sink = Arc::new(started.handle.clone());
+        self.transport.register(&self.group_member, self.peers.clone(), sink, &started.local_link).await;
         if let Some((port, handoff_sender)) = self.port.take() {
             self.transport.listen(owner, port, &started.replication_tasks, handoff_sender);
         }

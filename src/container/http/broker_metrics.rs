@@ -15,7 +15,7 @@ use crate::broker::Snapshot;
 use crate::broker::metrics::snapshot::{
     CREATION_MILLIS_BOUNDS, CreationKind, GroupCounts, GroupLag, OTHERS, PAIR_SERIES_MAX, SIZE_BOUNDS, TopicCounts,
 };
-use crate::broker::transactions::FINISH_MILLIS_BOUNDS;
+use crate::broker::transactions::COMMIT_MILLIS_BOUNDS;
 use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, OwnerLabels, Source, to_sample};
 use crate::protocol::body::heartbeat::ConsumeType;
@@ -43,14 +43,22 @@ pub(super) fn sources(owner: &OwnerLabels, broker: &Arc<Snapshot>) -> Vec<Source
         Box::new(move |out| {
             add_incoming(out, &owner, slice_at(&broker.incoming, start));
             add_outgoing(out, &owner, slice_at(&broker.outgoing, start));
-            add_popped(out, &owner, slice_at(&broker.outgoing, start));
-            add_lags(out, &owner, slice_at(&broker.lags, start));
+            add_revive_counters(out, &owner, slice_at(&broker.outgoing, start));
+            add_wanted_lag_family(out, &owner, slice_at(&broker.lags, start));
         })
     };
     let longest = broker.incoming.len().max(broker.outgoing.len()).max(broker.lags.len());
-    let broker_sources =
-        [add_broker, add_replication, add_store, add_pops, add_timers, add_transactions, add_creations, add_clients]
-            .map(source);
+    let broker_sources = [
+        add_broker_totals,
+        add_replication,
+        add_store,
+        add_pop_gauges,
+        add_timers,
+        add_transactions,
+        add_creations,
+        add_clients,
+    ]
+    .map(source);
     broker_sources.into_iter().chain((0..longest).step_by(SLICE_LEN).map(slice_source)).collect()
 }
 
@@ -59,7 +67,7 @@ fn slice_at<T>(list: &[T], start: usize) -> &[T] {
     &rest[..rest.len().min(SLICE_LEN)]
 }
 
-fn add_broker(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
+fn add_broker_totals(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
     let values = [
         (&series::BROKER_PERMISSION, u64::try_from(broker.permission).unwrap_or(0)),
         (&series::TOPIC_NUMBER, broker.topics as u64),
@@ -174,20 +182,23 @@ fn add_transactions(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot
     for (topic, counts) in &broker.transactions {
         let labels = [topic.as_deref().unwrap_or(OTHERS)];
         out.add(&series::HALF_MESSAGES, Some(owner), &labels, to_sample(counts.open));
-        out.add(&series::COMMIT_MESSAGES, Some(owner), &labels, to_sample(counts.commits.iter().sum()));
+        out.add(&series::COMMIT_MESSAGES, Some(owner), &labels, to_sample(counts.commit_latency_buckets.iter().sum()));
         out.add(&series::ROLLBACK_MESSAGES, Some(owner), &labels, to_sample(counts.rollbacks));
         out.add(&series::TRANSACTIONS_GIVEN_UP, Some(owner), &labels, to_sample(counts.discarded));
-        let buckets =
-            Buckets { bounds: &FINISH_MILLIS_BOUNDS, counts: &counts.commits, sum: to_sample(counts.finish_millis) };
+        let buckets = Buckets {
+            bounds: &COMMIT_MILLIS_BOUNDS,
+            counts: &counts.commit_latency_buckets,
+            sum: to_sample(counts.commit_latency_sum_millis),
+        };
         out.histogram(&series::FINISH_MESSAGE_LATENCY, Some(owner), &labels, buckets);
     }
 }
 
 fn add_creations(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
-    for (creation, succeeded, times) in &broker.creation_latency {
+    for (creation, succeeded, latency) in &broker.creation_latency {
         let status = if *succeeded { "success" } else { "failure" };
-        let sum = to_sample(times.sum_millis);
-        let buckets = Buckets { bounds: &CREATION_MILLIS_BOUNDS, counts: &times.buckets, sum };
+        let sum = to_sample(latency.sum_millis);
+        let buckets = Buckets { bounds: &CREATION_MILLIS_BOUNDS, counts: &latency.buckets, sum };
         match creation {
             CreationKind::Topic { is_system } => {
                 out.histogram(&series::TOPIC_CREATE_TIME, Some(owner), &[status, bool_label(*is_system)], buckets);
@@ -237,15 +248,15 @@ fn add_clients(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
     }
 }
 
-fn add_pops(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
+fn add_pop_gauges(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
     let Some(pops) = broker.pops else { return };
-    out.add(&series::POP_OFFSETS, Some(owner), &[], to_sample(pops.uncommitted as u64));
+    out.add(&series::POP_OFFSETS, Some(owner), &[], to_sample(pops.uncommitted_offsets as u64));
     out.add(&series::POP_CHECKPOINTS, Some(owner), &[], to_sample(pops.checkpoints as u64));
-    out.add(&series::POP_REVIVE_LAG, Some(owner), &["0"], to_sample(pops.overdue as u64));
+    out.add(&series::POP_REVIVE_LAG, Some(owner), &["0"], to_sample(pops.overdue_checkpoints as u64));
     out.add(&series::POP_REVIVE_LATENCY, Some(owner), &["0"], to_sample(pops.overdue_millis));
 }
 
-fn add_popped(out: &mut Exposition, owner: &OwnerLabels, pairs: &[GroupCounts]) {
+fn add_revive_counters(out: &mut Exposition, owner: &OwnerLabels, pairs: &[GroupCounts]) {
     if !out.wants(&[&series::POP_REVIVE_IN, &series::POP_REVIVE_OUT, &series::POP_REVIVE_RETRY]) {
         return;
     }
@@ -260,7 +271,7 @@ fn add_popped(out: &mut Exposition, owner: &OwnerLabels, pairs: &[GroupCounts]) 
     }
 }
 
-fn add_lags(out: &mut Exposition, owner: &OwnerLabels, lags: &[GroupLag]) {
+fn add_wanted_lag_family(out: &mut Exposition, owner: &OwnerLabels, lags: &[GroupLag]) {
     type Value = fn(&GroupLag) -> Option<i64>;
     let families: [(&'static Family, Value); 5] = [
         (&series::CONSUMER_LAG_MESSAGES, |lag| Some(lag.lag_messages)),

@@ -29,8 +29,8 @@ pub(crate) struct ContainerRoutes {
 }
 
 impl ContainerRoutes {
-    pub(crate) fn new(supervisor: Supervisor, registrar: Registrar, env: &Env, scrape: Scraper) -> ContainerRoutes {
-        ContainerRoutes { supervisor, registrar, env: env.clone(), scraper: scrape }
+    pub(crate) fn new(supervisor: Supervisor, registrar: Registrar, env: &Env, scraper: Scraper) -> ContainerRoutes {
+        ContainerRoutes { supervisor, registrar, env: env.clone(), scraper }
     }
 
     /// Handles `/readyz`, with one line for each broker, the Controller and each NameServer. An unreachable NameServer

@@ -90,11 +90,11 @@ impl Scraper {
     pub(crate) async fn render(&self, format: Format) -> ScrapeResponse {
         let now = self.env.clock.monotonic();
         let mut sources: Vec<Source> = Vec::new();
-        let mut aggregated_keys = 0;
+        let mut aggregated_series = 0;
         for (broker, snapshot) in self.collect_snapshots().await {
             let owner = owner(&broker);
             if let Some(snapshot) = &snapshot {
-                aggregated_keys += snapshot.aggregated_series;
+                aggregated_series += snapshot.aggregated_key_count;
                 sources.extend(broker_metrics::sources(&owner, snapshot));
             }
             let is_serving = broker.state.is_ready() && !broker.state.hangs(now);
@@ -119,10 +119,10 @@ impl Scraper {
         sources.push(self.name_server_metrics());
         self.record_shared_resources();
         self.record_dledger_transport();
-        self.metrics.gauge(&series::SERIES_LEFT_OUT, &[]).set(to_sample(aggregated_keys as u64));
+        self.metrics.gauge(&series::SERIES_LEFT_OUT, &[]).set(to_sample(aggregated_series as u64));
         sources.extend(self.record_process());
         if let Some(proxy) = &self.proxy {
-            proxy.record(!self.config.brokers.is_empty());
+            proxy.update_gauges(!self.config.brokers.is_empty());
         }
         ScrapeResponse::new(format, &self.metrics, sources)
     }
@@ -222,7 +222,7 @@ impl Scraper {
         let gauge = |family| self.metrics.gauge(family, &[]);
         self.metrics.gauge(&series::BUILD_INFO, &[env!("CARGO_PKG_VERSION").into()]).set(1.0);
         if let Ok(process) = ProcessInfo::now() {
-            gauge(&series::PROCESS_START).set(process.started);
+            gauge(&series::PROCESS_START).set(process.start_time_seconds);
             gauge(&series::PROCESS_VIRTUAL_MEMORY).set(to_sample(process.virtual_bytes));
             gauge(&series::PROCESS_FILES).set(to_sample(process.open_files));
             if let Some(max) = process.open_files_max {
@@ -295,15 +295,17 @@ fn add_serving(out: &mut Exposition, owner: &OwnerLabels, serving: &Serving) {
 }
 
 fn add_stages(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMetrics) {
-    let times =
+    let durations =
         [("queue", &stages.queue), ("append", &stages.append), ("flush", &stages.flush), ("turn", &stages.turn)];
-    for (stage, times) in times {
+    for (stage, durations) in durations {
         let seconds = MICROS_BOUNDS.map(|micros| Duration::from_micros(micros).as_secs_f64());
-        let sum = Duration::from_nanos(times.sum()).as_secs_f64();
-        let buckets = Buckets { bounds: &seconds, counts: &times.counts(), sum };
+        let sum = Duration::from_nanos(durations.sum()).as_secs_f64();
+        let buckets = Buckets { bounds: &seconds, counts: &durations.counts(), sum };
         out.histogram(&series::STAGE_SECONDS, Some(owner), &[stage], buckets);
     }
-    for (family, sizes) in [(&series::BATCH_REQUESTS, &stages.requests), (&series::BATCH_APPENDS, &stages.appends)] {
+    for (family, sizes) in
+        [(&series::BATCH_REQUESTS, &stages.requests_per_turn), (&series::BATCH_APPENDS, &stages.appends_per_write)]
+    {
         let buckets = Buckets { bounds: &BATCH_BOUNDS, counts: &sizes.counts(), sum: to_sample(sizes.sum()) };
         out.histogram(family, Some(owner), &[], buckets);
     }

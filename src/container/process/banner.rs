@@ -19,7 +19,7 @@ pub(crate) fn text(
     startup_duration: Duration,
 ) -> String {
     let mut out = String::new();
-    let mut line = |text: String| {
+    let mut push_line = |text: String| {
         let wrote = writeln!(out, "{}", text.trim_end());
         debug_assert!(wrote.is_ok(), "writing into a String does not fail");
     };
@@ -27,42 +27,42 @@ pub(crate) fn text(
     let widths: [usize; 6] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
     for row in rows.iter().skip(usize::from(brokers.is_empty())) {
-        line(row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect());
+        push_line(row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect());
     }
     for broker in brokers {
         let (state_name, detail) = (broker.state.name(), broker.state.detail(now));
         if !broker.state.is_ready() && !detail.is_empty() {
-            line(format!("{} {state_name}: {detail}", broker.display_name()));
+            push_line(format!("{} {state_name}: {detail}", broker.display_name()));
         } else if let Some(replica) = broker.replica() {
-            line(format!("{}: {replica}", broker.display_name()));
+            push_line(format!("{}: {replica}", broker.display_name()));
         }
     }
     let (bind, ports) = (config.container.bind, config.container.ports);
-    line(String::new());
+    push_line(String::new());
     if ports.are_open() {
-        line(format!("container   {}", SocketAddr::new(bind, ports.main)));
+        push_line(format!("container   {}", SocketAddr::new(bind, ports.main)));
     }
     if let Some(namesrv) = &config.namesrv {
-        line(format!("NameServer  {}", SocketAddr::new(namesrv.bind, namesrv.port)));
+        push_line(format!("NameServer  {}", SocketAddr::new(namesrv.bind, namesrv.port)));
     }
     if let Some(controller) = &config.controller {
-        line(format!(
+        push_line(format!(
             "Controller  {}, {}",
             SocketAddr::new(controller.bind, controller.port()),
             controller.display_name()
         ));
     }
     if let Some(http) = http {
-        line(format!("http        http://{http}/metrics /readyz /brokers"));
+        push_line(format!("http        http://{http}/metrics /readyz /brokers"));
     }
     if let Some(proxy) = &config.proxy {
-        line(format!("Proxy       {} (gRPC)", SocketAddr::new(proxy.bind, proxy.grpc_port)));
+        push_line(format!("Proxy       {} (gRPC)", SocketAddr::new(proxy.bind, proxy.grpc_port)));
         if proxy.remoting_port != 0 {
-            line(format!("Proxy       {} (remoting)", SocketAddr::new(proxy.bind, proxy.remoting_port)));
+            push_line(format!("Proxy       {} (remoting)", SocketAddr::new(proxy.bind, proxy.remoting_port)));
         }
     }
     let serving = brokers.iter().filter(|broker| broker.state.is_ready()).count();
-    line(format!("{serving} of {} brokers serve after {} ms", brokers.len(), startup_duration.as_millis()));
+    push_line(format!("{serving} of {} brokers serve after {} ms", brokers.len(), startup_duration.as_millis()));
     out
 }
 

@@ -32,12 +32,12 @@ pub(crate) struct FdBudget {
 
 /// Divides `limit` descriptors between the stores of `broker_count` brokers and at most `connections` connections. The
 /// reserve takes at most three quarters of the limit.
-pub(crate) fn allocate(limit: Option<u64>, brokers: usize, connections: usize) -> FdBudget {
-    let (brokers, connections) = (brokers.max(1) as u64, connections as u64);
+pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, connections: usize) -> FdBudget {
+    let (broker_count, connections) = (broker_count.max(1) as u64, connections as u64);
     let limit = limit.unwrap_or(u64::MAX);
-    let wanted = PROCESS_RESERVED + brokers * (BROKER_RESERVED + STORE_FILES as u64);
+    let wanted = PROCESS_RESERVED + broker_count * (BROKER_RESERVED + STORE_FILES as u64);
     let reserved = wanted.min(limit / 4 * 3);
-    let per_broker = reserved.saturating_sub(PROCESS_RESERVED) / brokers;
+    let per_broker = reserved.saturating_sub(PROCESS_RESERVED) / broker_count;
     let files = usize::try_from(per_broker.saturating_sub(BROKER_RESERVED)).unwrap_or(usize::MAX);
     FdBudget {
         connections: connections.min(limit - reserved).max(1),
@@ -54,11 +54,11 @@ pub(crate) fn limit() -> Option<u64> {
 ///
 /// Many systems keep the soft limit at 1024 for programs that use `select`. Every connection and every open store file
 /// needs one descriptor.
-pub(crate) fn raise_limit(brokers: usize, connections: usize) {
+pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
     // If the limit cannot be raised, the current limit is divided instead.
     raise_file_limit();
     let files = limit();
-    let FdBudget { connections: possible, store_files } = allocate(files, brokers, connections);
+    let FdBudget { connections: possible, store_files } = allocate(files, broker_count, connections);
     let advice = "the process may open too few files for limits.connections beside those of its stores; raise its hard limit \
          (ulimit -Hn, LimitNOFILE) or lower limits.connections";
     if possible < connections as u64 / 2 {

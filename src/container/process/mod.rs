@@ -102,7 +102,7 @@ async fn serve(config: Config, outside: HostEnv, env: &Env) -> Outcome {
     };
     let early_signal = tokio::select! {
         () = container.settled() => None,
-        name = signals.next() => Some(name),
+        name = signals.next_stop_signal() => Some(name),
     };
     let name = match early_signal {
         Some(name) => name,
@@ -126,7 +126,7 @@ async fn serve(config: Config, outside: HostEnv, env: &Env) -> Outcome {
                 container.stop().await;
                 return not_started(&StartError::NoBroker(brokers.len()));
             }
-            signals.next().await
+            signals.next_stop_signal().await
         }
     };
     tracing::info!(signal = name, "stopping; a second signal ends the process at once");
@@ -189,7 +189,7 @@ impl Signals {
     async fn second_signal(&mut self, env: &Env) -> &'static str {
         let first = env.clock.monotonic();
         loop {
-            let name = self.next().await;
+            let name = self.next_stop_signal().await;
             if env.clock.monotonic().saturating_sub(first) >= SIGNAL_DEBOUNCE {
                 return name;
             }
@@ -205,7 +205,7 @@ impl Signals {
         })
     }
 
-    async fn next(&mut self) -> &'static str {
+    async fn next_stop_signal(&mut self) -> &'static str {
         loop {
             let hangup = async {
                 match &mut self.hangup {

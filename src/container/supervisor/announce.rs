@@ -14,14 +14,14 @@ use crate::cluster::registration::{ActingMasterOptions, Registrar, Registration}
 
 /// Builds the registration that is sent to the NameServers for a broker. `is_online` is false while the broker is
 /// pre-online, which means that it still waits for the other brokers of its group.
-pub(crate) fn registration(config: &config::Broker, started: &StartedBroker, online: bool) -> Registration {
+pub(crate) fn registration(config: &config::Broker, started: &StartedBroker, is_online: bool) -> Registration {
     let info: RegistrationInfo = started.registrations.borrow().clone();
-    let membership = ActingMasterOptions {
-        is_pre_online: !online,
+    let acting_master_options = ActingMasterOptions {
+        is_pre_online: !is_online,
         heartbeat_interval: config.registration.heartbeat_interval,
         not_active_timeout: config.group.not_active_timeout,
-        member_period: config.group.member_period,
-        old_name_servers: config.group.old_name_servers,
+        member_query_interval: config.group.member_period,
+        uses_legacy_requests: config.group.old_name_servers,
     };
     let topics = TopicConfigAndMapping {
         data_version: info.topics.data_version,
@@ -34,11 +34,11 @@ pub(crate) fn registration(config: &config::Broker, started: &StartedBroker, onl
         address: config.client_endpoint(),
         ha_address: config.ha_endpoint(),
         zone: None,
-        acting_master: config.group.acting_master.then_some(membership),
-        queries_members: started.checks_for_replicas,
+        acting_master: config.group.acting_master.then_some(acting_master_options),
+        queries_members: started.must_check_for_replicas,
         period: config.registration.period,
         timeout: config.registration.timeout,
-        force: config.registration.force,
+        force_register: config.registration.force,
         body: RegisterBrokerBody { topic_config_serialize_wrapper: topics, ..RegisterBrokerBody::default() },
     }
 }
@@ -52,6 +52,6 @@ pub(super) fn peer_check_reason(
 ) -> Option<Arc<str>> {
     let members = registrar.members();
     let has_others = |Members(addresses): &Members| addresses.keys().any(|id| *id != identity.id);
-    let is_alone = !started.checks_for_replicas || !members.borrow().get(identity).is_some_and(has_others);
+    let is_alone = !started.must_check_for_replicas || !members.borrow().get(identity).is_some_and(has_others);
     (!is_alone).then(|| "started with an empty store and is checking the other brokers with its name".into())
 }

@@ -208,13 +208,13 @@ struct LifecycleTask {
 
 impl LifecycleTask {
     async fn run(mut self, policy: FirstFailurePolicy) {
-        let mut restart = RestartBackoff::default();
+        let mut backoff = RestartBackoff::default();
         let mut gives_up = policy == FirstFailurePolicy::GiveUp;
         loop {
             let ended = match self.start().await {
                 Ok(running) => {
                     gives_up = false;
-                    restart.apply(self.now(), Event::Started);
+                    backoff.apply(self.now(), Event::Started);
                     self.serve(running).await
                 }
                 Err(ended) => ended,
@@ -227,7 +227,7 @@ impl LifecycleTask {
                 }
                 StopReason::Failed(reason) => reason,
             };
-            if !self.wait_for_restart(&mut restart, &reason, gives_up).await {
+            if !self.wait_for_restart(&mut backoff, &reason, gives_up).await {
                 return;
             }
             self.restarts.send_modify(|restarts| *restarts += 1);
@@ -236,9 +236,9 @@ impl LifecycleTask {
     }
 
     /// Publishes the failure and waits for the restart backoff. Returns false if the broker is not to be restarted.
-    async fn wait_for_restart(&self, restart: &mut RestartBackoff, reason: &str, gives_up: bool) -> bool {
+    async fn wait_for_restart(&self, backoff: &mut RestartBackoff, reason: &str, gives_up: bool) -> bool {
         let now = self.now();
-        let Action::StartAt(at) = restart.apply(now, Event::Failed) else { return false };
+        let Action::StartAt(at) = backoff.apply(now, Event::Failed) else { return false };
         let restart_at = (!gives_up && self.duplicate_refusals < DUPLICATE_MASTER_STARTS_MAX).then_some(at);
         self.state.send_replace(State::Failed { reason: reason.into(), restart_at });
         if gives_up {
@@ -269,7 +269,7 @@ impl LifecycleTask {
         let dispatch = self.shared.dispatch.with_tasks(&env.tasks);
         let ports = BrokerPorts::open(&dispatch, self.shared.bind, &self.owner, &self.config, &gate, &env.clock)
             .map_err(|error| StopReason::Failed(error.reason()))?;
-        let ha = match self.ha_listener() {
+        let ha_listener = match self.bind_ha_port() {
             Ok(listener) => listener,
             Err(error) => {
                 ports.close().await;
@@ -280,7 +280,7 @@ impl LifecycleTask {
         let (members, known_members) = watch::channel(None);
         let escapes = escape::start(|| self.shared.escape_context(), &self.config, &self.tasks, &self.owner);
         let (listener, local_links, mut dledger_member) =
-            DledgerMember::prepare(&self.shared.dledger_transport, &self.config, ha);
+            DledgerMember::prepare(&self.shared.dledger_transport, &self.config, ha_listener);
         let links = PeerChannels {
             listener,
             client: self.shared.client.clone(),
@@ -288,7 +288,7 @@ impl LifecycleTask {
             members: known_members,
             escapes,
             name_servers: self.shared.registrar.name_servers(),
-            envelopes: self.shared.dledger_transport.envelopes(),
+            outgoing_raft_messages: self.shared.dledger_transport.envelope_sender(),
             local_links,
         };
         let mut started =
@@ -299,7 +299,7 @@ impl LifecycleTask {
                     return Err(StopReason::Failed(reason));
                 }
             };
-        started.checks_for_replicas &= self.shared.is_namesrv_warm();
+        started.must_check_for_replicas &= self.shared.is_namesrv_warm();
         if self.tasks.is_cancelled() {
             tokio::join!(ports.close(), started.handle.stop());
             stop_links(&started.replication_tasks).await;
@@ -321,7 +321,7 @@ impl LifecycleTask {
             ports: ports.counters(),
             took: self.now().saturating_sub(started_at),
             recovered: progress.records(),
-            messages: started.messages,
+            messages: started.retained_messages,
             joining: pre_online_condition,
             apart: peer_check_reason(&self.config.identity, &started, &self.shared.registrar),
         };
@@ -358,7 +358,7 @@ impl LifecycleTask {
         } else if self.config.group.acting_master {
             self.shared.registrar.update(registration).await;
         }
-        if let Some(reason) = self.duplicate_master_error(previous_refusals) {
+        if let Some(reason) = self.check_duplicate_master(previous_refusals) {
             return Err(reason);
         }
         if previous_refusals > 0 {
@@ -424,9 +424,9 @@ impl LifecycleTask {
                 }
                 Ok(()) = started.is_following.changed(), if self.config.role == config::Role::Slave && !self.config.is_elected() => {
                     let found = *started.is_following.borrow_and_update();
-                    self.shared.registrar.seek_master(&self.config.identity, !found).await;
+                    self.shared.registrar.set_master_lost(&self.config.identity, !found).await;
                 }
-                Ok(()) = duplicates.changed() => if let Some(reason) = self.duplicate_master_error(0) {
+                Ok(()) = duplicates.changed() => if let Some(reason) = self.check_duplicate_master(0) {
                     break Some(reason);
                 },
                 Ok(()) = reported_masters.changed() => self.update_upstream(),
@@ -446,7 +446,7 @@ impl LifecycleTask {
     /// Returns the reason why the broker must not serve if a NameServer has reported another master with its name, and
     /// counts that refusal. `previous_refusals` is the number of consecutive earlier starts that failed for this
     /// reason. Brokers with an elected role are exempt, because the election decides which one is master.
-    fn duplicate_master_error(&mut self, previous_refusals: u32) -> Option<String> {
+    fn check_duplicate_master(&mut self, previous_refusals: u32) -> Option<String> {
         let duplicates = self.shared.registrar.duplicate_masters();
         let duplicate = duplicates.borrow().get(&self.config.identity).cloned();
         let DuplicateMaster { reason, has_shorter_log } = duplicate.filter(|_| !self.config.is_elected())?;
@@ -567,7 +567,7 @@ impl LifecycleTask {
     }
 
     /// Binds the HA port, to which slaves connect.
-    fn ha_listener(&self) -> Result<TcpListener, dispatch::Error> {
+    fn bind_ha_port(&self) -> Result<TcpListener, dispatch::Error> {
         let address = SocketAddr::new(self.shared.bind, self.config.ports.ha);
         match remoting::bind(address, BACKLOG) {
             Ok(listener) => Ok(listener.into_socket()),

@@ -253,11 +253,11 @@ impl Supervisor {
         table: &mut BrokerTable,
         mut broker: config::Broker,
         policy: FirstFailurePolicy,
-        others: Vec<PathBuf>,
+        other_roots: Vec<PathBuf>,
     ) -> LifecycleHandle {
         broker.limits.open_files = self.allocate_resources(self.config.brokers.len().max(table.brokers.len() + 1));
         let config = Arc::new(broker);
-        let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, others);
+        let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, other_roots);
         let entry = BrokerEntry { config: Arc::clone(&config), lifecycle: lifecycle.clone() };
         let before = table.brokers.insert(config.identity.clone(), entry);
         assert!(before.is_none(), "{} is added once", config.identity);
@@ -267,12 +267,12 @@ impl Supervisor {
     /// Divides the file descriptors and the memory budget for in-flight requests among `broker_count` brokers, and
     /// applies the new limits to the transport. Each broker or service gets one share of that budget for each lane
     /// (class of requests). Returns the open file limit for one store.
-    fn allocate_resources(&self, brokers: usize) -> usize {
+    fn allocate_resources(&self, broker_count: usize) -> usize {
         let connections = self.config.container.limits.connections;
-        let descriptors = fd_budget::allocate(fd_budget::limit(), brokers, connections);
+        let descriptors = fd_budget::allocate(fd_budget::limit(), broker_count, connections);
         let transport = self.shared.dispatch.transport();
         transport.set_connection_limit(descriptors.connections);
-        transport.set_lane_count((brokers + NON_BROKER_SERVICES) * Lane::ALL.len());
+        transport.set_lane_count((broker_count + NON_BROKER_SERVICES) * Lane::ALL.len());
         descriptors.store_files
     }
 

@@ -101,8 +101,8 @@ fn parent_dir(root: &Path) -> PathBuf {
 }
 
 fn subdirs(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
-    let names = disk.list(dir).unwrap_or_default();
-    names.into_iter().filter(|entry| entry.is_dir).take(DIR_ENTRIES_MAX).map(|entry| dir.join(entry.name)).collect()
+    let entries = disk.list(dir).unwrap_or_default();
+    entries.into_iter().filter(|entry| entry.is_dir).take(DIR_ENTRIES_MAX).map(|entry| dir.join(entry.name)).collect()
 }
 
 /// Returns whether two paths refer to the same directory.
@@ -113,15 +113,15 @@ fn is_same_dir(disk: &dyn Disk, one: &Path, other: &Path) -> bool {
 
 /// Returns whether the commit log starts with a record or any consume queue exists.
 fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
-    let names = |dir: &Path| disk.list(dir).unwrap_or_default();
+    let entries = |dir: &Path| disk.list(dir).unwrap_or_default();
     let starts_with_record = |path: PathBuf| {
         let mut size = [0; 4];
         let read = disk.open_to_read(&path).and_then(|file| file.read_exact_at(0, &mut size));
         read.is_ok() && size != [0; 4]
     };
-    let first = names(log).into_iter().find(|entry| !entry.is_dir);
+    let first = entries(log).into_iter().find(|entry| !entry.is_dir);
     first.is_some_and(|first| starts_with_record(log.join(first.name)))
-        || names(queues).iter().any(|entry| entry.is_dir)
+        || entries(queues).iter().any(|entry| entry.is_dir)
 }
 
 /// Returns whether the store in `dir` belongs to a broker with this name. It checks the store's `owner` marker or,
@@ -132,12 +132,12 @@ fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
         return may_open(Some(&marker), &identity);
     }
     let topics = disk.read(&dir.join("config/topics.json")).unwrap_or_default();
-    let has = |prefix: &str, name: &str| {
+    let has_topic = |prefix: &str, name: &str| {
         let topic = format!("\"{prefix}{name}\"");
         topics.windows(topic.len()).any(|text| text == topic.as_bytes())
     };
-    has(topic_name::SYNC_BROKER_MEMBER_PREFIX, &identity.broker)
-        && has(topic_name::REVIVE_LOG_PREFIX, &identity.cluster)
+    has_topic(topic_name::SYNC_BROKER_MEMBER_PREFIX, &identity.broker)
+        && has_topic(topic_name::REVIVE_LOG_PREFIX, &identity.cluster)
 }
 
 /// Returns whether no broker, in this process or another, has the store open.

@@ -19,20 +19,20 @@ const QUIET_PERIOD: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct ErrorStreak {
     count: u64,
-    last: Duration,
+    last_error_at: Duration,
 }
 
 impl ErrorStreak {
     /// Records an error and returns whether it is the first of the streak.
     pub(super) fn record(&mut self, now: Duration) -> bool {
         self.count += 1;
-        self.last = now;
+        self.last_error_at = now;
         self.count == 1
     }
 
     /// If the streak has ended, resets it and returns its number of errors.
     pub(super) fn take_if_ended(&mut self, now: Duration) -> Option<u64> {
-        let is_over = self.count > 0 && now.saturating_sub(self.last) >= QUIET_PERIOD;
+        let is_over = self.count > 0 && now.saturating_sub(self.last_error_at) >= QUIET_PERIOD;
         is_over.then(|| std::mem::take(&mut self.count))
     }
 }
@@ -45,7 +45,7 @@ pub(super) struct AcceptBackoff {
     delay: Duration,
     streak: ErrorStreak,
     /// The OS error code of the last listener error. A different code is logged again.
-    code: Option<i32>,
+    last_error_code: Option<i32>,
 }
 
 /// The reaction to an `accept` error.
@@ -65,7 +65,7 @@ impl AcceptBackoff {
         }
         self.delay = (self.delay * 2).clamp(BACKOFF_RANGE.0, BACKOFF_RANGE.1);
         let code = error.raw_os_error();
-        let is_new_error = std::mem::replace(&mut self.code, code) != code;
+        let is_new_error = std::mem::replace(&mut self.last_error_code, code) != code;
         RetryDecision { delay: self.delay, should_log: self.streak.record(now) || is_new_error }
     }
 

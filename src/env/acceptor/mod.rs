@@ -82,8 +82,8 @@ enum Source {
 impl Acceptor {
     /// Creates an acceptor for a listener. `owner` is the name used in log lines.
     #[must_use]
-    pub fn new(port: TcpListener, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
-        Acceptor::with_source(Source::Listener(port), owner, limit)
+    pub fn new(listener: TcpListener, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
+        Acceptor::with_source(Source::Listener(listener), owner, limit)
     }
 
     /// Creates an acceptor for connections that another task has accepted, inspected and handed over.

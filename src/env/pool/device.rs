@@ -92,7 +92,7 @@ impl SyncQueue {
 
 impl Device {
     /// Queues an fsync request and returns a pool job that serves it, unless another job has done so first.
-    pub fn job(self: &Arc<Device>, sync: SyncCallback) -> Job {
+    pub fn queue_sync(self: &Arc<Device>, sync: SyncCallback) -> Job {
         let mut queue = self.queue();
         queue.last_id += 1;
         let id = queue.last_id;
@@ -170,7 +170,7 @@ mod tests {
         let results: Arc<Mutex<Vec<(usize, bool)>>> = Arc::default();
         let job = |number: usize| {
             let results = Arc::clone(&results);
-            device.job(Box::new(move |is_durable| results.lock().unwrap().push((number, is_durable))))
+            device.queue_sync(Box::new(move |is_durable| results.lock().unwrap().push((number, is_durable))))
         };
         let jobs: Vec<Job> = (0..syncs).map(job).collect();
         jobs.into_iter().for_each(|job| job());
@@ -200,13 +200,13 @@ mod tests {
     #[test]
     fn dropped_job_leaves_the_queue_and_a_panic_affects_only_its_job() {
         let (_, device) = device();
-        drop(device.job(Box::new(|_| panic!("a dropped job must not run"))));
+        drop(device.queue_sync(Box::new(|_| panic!("a dropped job must not run"))));
         assert!(device.queue().waiting.is_empty());
         let (sender, results) = crossbeam_channel::bounded(2);
-        let broken = device.job(Box::new(|_| panic!("deliberate test panic")));
+        let broken = device.queue_sync(Box::new(|_| panic!("deliberate test panic")));
         let others = [1, 2].map(|number| {
             let sender = sender.clone();
-            device.job(Box::new(move |is_durable| sender.send((number, is_durable)).unwrap()))
+            device.queue_sync(Box::new(move |is_durable| sender.send((number, is_durable)).unwrap()))
         });
         assert!(catch_unwind(AssertUnwindSafe(broken)).is_err());
         others.into_iter().for_each(|job| job());

@@ -48,9 +48,9 @@ struct Queue {
     /// Carries one wakeup per submitted job. A thread that finds no eligible job waits for the next wakeup.
     wake: Sender<()>,
     /// Number of threads that are running a job.
-    running: AtomicUsize,
+    running_count: AtomicUsize,
     /// Number of finished jobs.
-    completed: AtomicU64,
+    completed_count: AtomicU64,
 }
 
 impl Queue {
@@ -60,12 +60,12 @@ impl Queue {
 
     fn run(&self, (share, work): (ShareId, QueuedJob)) {
         let started_at = now();
-        self.running.fetch_add(1, Ordering::Relaxed);
+        self.running_count.fetch_add(1, Ordering::Relaxed);
         // A panic in a job must not kill the thread. The job's caller sees its result channel close and fails its own
         // broker.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work.job));
-        self.running.fetch_sub(1, Ordering::Relaxed);
-        self.completed.fetch_add(1, Ordering::Relaxed);
+        self.running_count.fetch_sub(1, Ordering::Relaxed);
+        self.completed_count.fetch_add(1, Ordering::Relaxed);
         if outcome.is_err() {
             tracing::error!("a job of the i/o pool panicked");
         }
@@ -134,7 +134,8 @@ impl IoPool {
         let (threads, limit) = (threads.max(1), queue_limit.max(1));
         let (wake, woken) = bounded::<()>(limit);
         let (scheduler, running) = (Mutex::new(FairScheduler::new(threads)), AtomicUsize::new(0));
-        let queue = Arc::new(Queue { scheduler, limit, wake, running, completed: AtomicU64::new(0) });
+        let queue =
+            Arc::new(Queue { scheduler, limit, wake, running_count: running, completed_count: AtomicU64::new(0) });
         for number in 0..threads {
             let (queue, woken) = (Arc::downgrade(&queue), woken.clone());
             thread::Builder::new().name(format!("io-{number}")).spawn(move || run_worker(&queue, &woken))?;
@@ -170,13 +171,13 @@ impl IoPool {
     /// Returns the number of threads that are running a job.
     #[must_use]
     pub fn running(&self) -> usize {
-        self.queue.running.load(Ordering::Relaxed)
+        self.queue.running_count.load(Ordering::Relaxed)
     }
 
     /// Returns the number of finished jobs. While it grows, at least one disk is making progress.
     #[must_use]
     pub fn completed_jobs(&self) -> u64 {
-        self.queue.completed.load(Ordering::Relaxed)
+        self.queue.completed_count.load(Ordering::Relaxed)
     }
 
     /// Returns the number of jobs that wait for a thread.

@@ -24,7 +24,7 @@ struct ShareQueue<T> {
     jobs: VecDeque<T>,
     running: usize,
     /// The device that the share's jobs use, once it is known.
-    disk: Option<DeviceId>,
+    device: Option<DeviceId>,
     /// Whether the share's last handle was dropped, so that no more jobs arrive.
     is_closed: bool,
 }
@@ -59,14 +59,14 @@ impl<T> FairScheduler<T> {
         let id = ShareId(self.last_id);
         let weight = u64::try_from(weight).unwrap_or(u64::MAX).max(1);
         let (virtual_time, jobs) = (self.virtual_now, VecDeque::new());
-        self.queues.insert(id, ShareQueue { weight, virtual_time, jobs, running: 0, disk: None, is_closed: false });
+        self.queues.insert(id, ShareQueue { weight, virtual_time, jobs, running: 0, device: None, is_closed: false });
         id
     }
 
     /// Sets the device that the share's jobs use.
-    pub(super) fn set_device(&mut self, id: ShareId, disk: DeviceId) {
+    pub(super) fn set_device(&mut self, id: ShareId, device: DeviceId) {
         if let Some(queue) = self.queues.get_mut(&id) {
-            queue.disk = Some(disk);
+            queue.device = Some(device);
         }
     }
 
@@ -115,8 +115,9 @@ impl<T> FairScheduler<T> {
     fn has_thread_quota(&self, queue: &ShareQueue<T>) -> bool {
         let thread_limit = |is_competing: bool| self.threads - usize::from(is_competing && self.threads > 2);
         let is_competing =
-            |other: &ShareQueue<T>| queue.disk.is_some() && other.disk.is_some() && other.disk != queue.disk;
-        let running_on_disk = self.queues.values().filter(|other| other.disk == queue.disk).map(|other| other.running);
+            |other: &ShareQueue<T>| queue.device.is_some() && other.device.is_some() && other.device != queue.device;
+        let running_on_disk =
+            self.queues.values().filter(|other| other.device == queue.device).map(|other| other.running);
         queue.running < thread_limit(self.queues.len() > 1)
             && running_on_disk.sum::<usize>() < thread_limit(self.queues.values().any(is_competing))
     }

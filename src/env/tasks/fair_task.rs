@@ -123,8 +123,8 @@ impl WakeTracker {
     }
 
     /// Records that the task is being polled, so that the next wakeup counts it as waiting again.
-    fn on_poll(&self, task: &Waker) {
-        let _same = self.runtime_waker.get_or_init(|| task.clone());
+    fn on_poll(&self, runtime_waker: &Waker) {
+        let _same = self.runtime_waker.get_or_init(|| runtime_waker.clone());
         self.stop_waiting(false);
     }
 

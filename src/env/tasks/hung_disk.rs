@@ -32,7 +32,7 @@ pub(super) struct DiskWatchdog {
     start_times: Mutex<Vec<u64>>,
     /// Whether disk I/O must use `block_in_place`, because an operation is hung or the spare worker is not monitoring
     /// yet.
-    may_hang: AtomicBool,
+    needs_block_in_place: AtomicBool,
     /// Whether a spare worker has been started.
     has_spare_worker: AtomicBool,
 }
@@ -44,7 +44,7 @@ impl DiskWatchdog {
         let started_at = monotonic_nanos();
         self.start_times().push(started_at);
         let _guard = InFlightGuard { watchdog: self, started_at };
-        if self.may_hang.load(Ordering::Relaxed) {
+        if self.needs_block_in_place.load(Ordering::Relaxed) {
             return tokio::task::block_in_place(work);
         }
         if self.has_spare_worker.load(Ordering::Relaxed) {
@@ -59,7 +59,7 @@ impl DiskWatchdog {
     /// Records that a spare worker is about to start.
     pub(super) fn enable(&self) {
         self.has_spare_worker.store(true, Ordering::Relaxed);
-        self.may_hang.store(true, Ordering::Relaxed);
+        self.needs_block_in_place.store(true, Ordering::Relaxed);
     }
 
     /// Waits until no operation is hung.
@@ -81,9 +81,9 @@ impl DiskWatchdog {
 
     /// Updates `needs_block_in_place` and returns whether an operation is hung. If none is, the caller must call this
     /// again soon, from a thread that runs no other task.
-    pub(super) fn check(&self) -> bool {
+    pub(super) fn refresh_hang_state(&self) -> bool {
         let hangs = self.is_any_overdue();
-        self.may_hang.store(hangs, Ordering::Relaxed);
+        self.needs_block_in_place.store(hangs, Ordering::Relaxed);
         hangs
     }
 
@@ -134,7 +134,7 @@ mod tests {
 
     async fn start_spare_worker(tasks: &Tasks) {
         tasks.start_spare_worker();
-        while tasks.disk_watchdog.may_hang.load(Ordering::Relaxed) {
+        while tasks.disk_watchdog.needs_block_in_place.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }

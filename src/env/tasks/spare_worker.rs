@@ -36,10 +36,10 @@ pub(super) fn start(watchdog: Arc<DiskWatchdog>) {
     watchdog.enable();
     tokio::spawn(async move {
         loop {
-            while !hand_over() {
+            while !try_hand_over_tasks() {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
-            while !watchdog.check() {
+            while !watchdog.refresh_hang_state() {
                 if shutdown.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
                     return;
                 }
@@ -52,7 +52,7 @@ pub(super) fn start(watchdog: Arc<DiskWatchdog>) {
 /// Offers this thread's tasks to the other workers, and returns whether they have stolen all of them, so that the
 /// caller may block the thread. Workers steal the oldest task first, so an empty task spawned last serves as the
 /// marker. The worker that is woken to steal polls sockets and timers from then on.
-fn hand_over() -> bool {
+fn try_hand_over_tasks() -> bool {
     wake_out_of_budget_tasks();
     let last = tokio::spawn(async {});
     flush_lifo_slot();

@@ -6,21 +6,21 @@ use std::task::{Context, Poll};
 /// Moves the calling task to the end of the runtime's run queue. Unlike `tokio::task::yield_now`, it does not make the
 /// runtime poll the sockets first.
 pub async fn let_others_run() {
-    LetOthersRun { done: false }.await;
+    LetOthersRun { has_yielded: false }.await;
 }
 
 struct LetOthersRun {
-    done: bool,
+    has_yielded: bool,
 }
 
 impl Future for LetOthersRun {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if self.done {
+        if self.has_yielded {
             return Poll::Ready(());
         }
-        self.done = true;
+        self.has_yielded = true;
         context.waker().wake_by_ref();
         Poll::Pending
     }

@@ -52,7 +52,7 @@ pub struct Registered {
     /// For slaves: the master's address and HA address.
     pub master: Option<(String, String)>,
     /// A notification for the group, if its lowest id has changed.
-    pub notify: Option<MinBrokerChanged>,
+    pub notification: Option<MinBrokerChanged>,
     /// Whether the broker was not registered before.
     pub is_new: bool,
     /// Whether the registration was ignored because another address holds this id with a newer state version. The
@@ -154,7 +154,7 @@ impl Table {
             .then(|| group.members.get(&MASTER))
             .flatten()
             .map(|master| (master.address.clone(), master.ha_address.clone()));
-        Ok(Registered { master, notify, is_new, outdated: false })
+        Ok(Registered { master, notification: notify, is_new, outdated: false })
     }
 
     fn validate(&self, registration: &Registration) -> Result<(), Refused> {
@@ -285,7 +285,7 @@ impl Table {
         (name, previous.is_none())
     }
 
-    fn put_topics(&mut self, name: &Arc<str>, registration: &Registration, changed: bool, rules: &Rules) {
+    fn put_topics(&mut self, name: &Arc<str>, registration: &Registration, is_version_changed: bool, rules: &Rules) {
         if rules.delete_topic_with_registration && registration.mappings.is_empty() {
             self.retain_topics(name, &registration.topics);
         }
@@ -300,11 +300,11 @@ impl Table {
                 perm,
                 sys_flag: config.topic_sys_flag,
             };
-            self.put_queues(topic, name, queues, changed);
+            self.put_queues(topic, name, queues, is_version_changed);
         }
         for (topic, mapping) in &registration.mappings {
             let Some(entry) = self.topics.get_mut(topic.as_str()) else { continue };
-            if changed || !entry.mappings.contains_key(name) {
+            if is_version_changed || !entry.mappings.contains_key(name) {
                 entry.mappings.insert(Arc::clone(name), mapping.clone());
                 self.revision += 1;
             }
@@ -357,7 +357,7 @@ fn topic_name<'a>(key: &'a str, config: &'a TopicConfig) -> &'a str {
     if config.topic_name.is_empty() { key } else { &config.topic_name }
 }
 
-fn check_name(what: &'static str, name: &str) -> Result<(), Refused> {
+fn check_name(field: &'static str, name: &str) -> Result<(), Refused> {
     let len = name.len();
-    if len == 0 || len > NAME_BYTES_MAX { Err(Refused::BadName { what, len }) } else { Ok(()) }
+    if len == 0 || len > NAME_BYTES_MAX { Err(Refused::BadName { what: field, len }) } else { Ok(()) }
 }

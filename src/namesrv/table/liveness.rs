@@ -67,12 +67,12 @@ pub struct Removed {
     /// The brokers that were removed, with their addresses.
     pub brokers: Vec<(BrokerIdentity, String)>,
     /// Notifications for groups whose lowest id has changed.
-    pub notify: Vec<MinBrokerChanged>,
+    pub notifications: Vec<MinBrokerChanged>,
 }
 
 impl Table {
     /// Records that a broker is alive (BROKER_HEARTBEAT or QUERY_DATA_VERSION). Unregistered brokers are ignored.
-    pub fn refresh(&mut self, cluster: &str, name: &str, address: &str, now: Duration) {
+    pub fn record_heartbeat(&mut self, cluster: &str, name: &str, address: &str, now: Duration) {
         if let Some(group) = self.groups.get_mut(name).filter(|group| group.cluster == cluster) {
             let member = group.members.values_mut().find(|member| member.address == address);
             if let Some(member) = member {
@@ -97,7 +97,7 @@ impl Table {
     }
 
     /// Removes every broker whose last registration arrived over a connection that has now closed.
-    pub fn close(&mut self, connection: ConnectionId, rules: &Rules) -> Removed {
+    pub fn on_connection_closed(&mut self, connection: ConnectionId, rules: &Rules) -> Removed {
         self.remove(rules, |_, member| member.connection == connection)
     }
 
@@ -139,7 +139,9 @@ impl Table {
                 empty_groups.push(Arc::clone(name));
             } else if group.acting_master {
                 let push = Some(first_id) == lowest_before && rules.notify_min_broker_id_changed;
-                removed.notify.extend(push.then(|| MinBrokerChanged::offline(name, group, first_address)).flatten());
+                removed
+                    .notifications
+                    .extend(push.then(|| MinBrokerChanged::offline(name, group, first_address)).flatten());
                 if !group.has_master() {
                     masterless.push(Arc::clone(name));
                 }

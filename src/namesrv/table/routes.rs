@@ -39,11 +39,11 @@ impl Table {
 
     /// Returns a group (the brokers of one broker name) as clients see it. The member with the lowest id is listed as
     /// the master if `may_show_acting_master` is true, the group has no master, and the group has `enableActingMaster`.
-    pub(super) fn broker_data(&self, name: &str, acting: bool) -> Option<BrokerData> {
+    pub(super) fn broker_data(&self, name: &str, may_show_acting_master: bool) -> Option<BrokerData> {
         let group = self.groups.get(name)?;
         let mut broker_addrs: BTreeMap<_, _> =
             group.members.iter().map(|(id, member)| (id.0, member.address.clone())).collect();
-        if acting
+        if may_show_acting_master
             && group.acting_master
             && !group.has_master()
             && let Some((_, address)) = broker_addrs.pop_first()

@@ -97,7 +97,7 @@ impl Scenario {
                         }
                         self.output
                             .extend(registered.master.map(|(master, ha)| format!("{name}:{id} master {master} {ha}")));
-                        self.output.extend(registered.notify.map(push));
+                        self.output.extend(registered.notification.map(push));
                     }
                     Err(refused) => self.output.push(format!("{name}:{id} {refused:?}")),
                 }
@@ -107,7 +107,7 @@ impl Scenario {
                 self.record_removal(removed);
             }
             Close(connection) => {
-                let removed = self.table.close(ConnectionId(connection), &self.rules);
+                let removed = self.table.on_connection_closed(ConnectionId(connection), &self.rules);
                 self.record_removal(removed);
             }
             Elapse(seconds) => {
@@ -115,7 +115,7 @@ impl Scenario {
                 let removed = self.table.expire(self.now, &self.rules);
                 self.record_removal(removed);
             }
-            Heartbeat(name, address) => self.table.refresh(CLUSTER, name, address, self.now),
+            Heartbeat(name, address) => self.table.record_heartbeat(CLUSTER, name, address, self.now),
             Delete(topic, cluster) => self.table.delete_topic(topic, cluster),
             Permission(broker, permission) => {
                 let count = self.table.set_write_permission(broker, permission);
@@ -150,7 +150,7 @@ impl Scenario {
     fn record_removal(&mut self, removed: Removed) {
         self.output
             .extend(removed.brokers.iter().map(|(identity, _)| format!("{}:{} gone", identity.name, identity.id)));
-        self.output.extend(removed.notify.into_iter().map(push));
+        self.output.extend(removed.notifications.into_iter().map(push));
     }
 
     /// Returns the recorded output, then the brokers, then the topics as `topic broker=perm`.

@@ -98,7 +98,7 @@ impl RegisterBrokerBody {
         write(&part("data version", &json::to_java(&wrapper.data_version))?)?;
         write(&length("topics", wrapper.topic_config_table.len())?)?;
         for topic in wrapper.topic_config_table.values() {
-            write(&part("topic", topic_line(topic).as_bytes())?)?;
+            write(&part("topic", format_topic_line(topic).as_bytes())?)?;
         }
         write(&part("filter servers", &json::to_java(&self.filter_server_list))?)?;
         write(&length("mappings", wrapper.topic_queue_mapping_info_map.len())?)?;
@@ -169,7 +169,7 @@ impl<'p> PartReader<'p> {
 }
 
 /// Formats a topic as one line, like Java's `TopicConfig.encode`.
-fn topic_line(topic: &TopicConfig) -> String {
+fn format_topic_line(topic: &TopicConfig) -> String {
     let attributes = String::from_utf8_lossy(&json::to_java(&topic.attributes)).into_owned();
     let TopicConfig { topic_name, read_queue_nums, write_queue_nums, perm, topic_filter_type, .. } = topic;
     let filter_type = topic_filter_type.name();

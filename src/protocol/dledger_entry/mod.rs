@@ -153,9 +153,9 @@ pub(crate) fn parse(
     last: Option<EntryId>,
 ) -> ParsedEntry<'_> {
     match parse_without_record_check(bytes, position, remaining, last) {
-        ParsedEntry::Entry(entry) if entry.kind == EntryKind::Message => {
-            check_record(entry.body, position + HEADER_BYTES as i64)
-                .map_or_else(ParsedEntry::Corrupt, |()| ParsedEntry::Entry(entry))
+        ParsedEntry::Entry(check_header) if check_header.kind == EntryKind::Message => {
+            check_record(check_header.body, position + HEADER_BYTES as i64)
+                .map_or_else(ParsedEntry::Corrupt, |()| ParsedEntry::Entry(check_header))
         }
         other => other,
     }
@@ -186,12 +186,14 @@ pub(crate) fn parse_without_record_check(
         _ => return ParsedEntry::Corrupt(EntryCorruption::Size { size, remaining }),
     };
     match bytes.get(..len) {
-        Some(bytes) => entry(bytes, magic, size, position, last).map_or_else(ParsedEntry::Corrupt, ParsedEntry::Entry),
+        Some(bytes) => {
+            check_header(bytes, magic, size, position, last).map_or_else(ParsedEntry::Corrupt, ParsedEntry::Entry)
+        }
         None => ParsedEntry::Incomplete { needed: len },
     }
 }
 
-fn entry(
+fn check_header(
     bytes: &[u8],
     magic: i32,
     size: i32,
@@ -275,9 +277,9 @@ mod tests {
     #[test]
     fn an_entry_is_parsed_only_when_complete() {
         let bytes = sample();
-        let entry = Entry { id: EntryId { term: 3, index: 9 }, kind: EntryKind::Message, body: &bytes[48..] };
-        check(&bytes, bytes.len(), ParsedEntry::Entry(entry));
-        check(&[&bytes[..], b"behind it"].concat(), 1000, ParsedEntry::Entry(entry));
+        let check_header = Entry { id: EntryId { term: 3, index: 9 }, kind: EntryKind::Message, body: &bytes[48..] };
+        check(&bytes, bytes.len(), ParsedEntry::Entry(check_header));
+        check(&[&bytes[..], b"behind it"].concat(), 1000, ParsedEntry::Entry(check_header));
         for cut in 0..bytes.len() {
             let needed = if cut < 8 { 8 } else { bytes.len() };
             check(&bytes[..cut], 1000, ParsedEntry::Incomplete { needed });
@@ -294,8 +296,9 @@ mod tests {
         check(&[0; 7], 7, ParsedEntry::Corrupt(EntryCorruption::NoBlank));
         for magic in [2, 3] {
             let bytes = encode_entry(magic, EntryId { term: 4, index: 9 }, POSITION.0, b"what DLedger needs");
-            let entry = Entry { id: EntryId { term: 4, index: 9 }, kind: EntryKind::Internal, body: &bytes[48..] };
-            check(&bytes, 1000, ParsedEntry::Entry(entry));
+            let check_header =
+                Entry { id: EntryId { term: 4, index: 9 }, kind: EntryKind::Internal, body: &bytes[48..] };
+            check(&bytes, 1000, ParsedEntry::Entry(check_header));
         }
     }
 

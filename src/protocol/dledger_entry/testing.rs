@@ -11,14 +11,21 @@ pub(crate) struct Message<'a> {
     pub(crate) topic: &'a str,
     pub(crate) queue_offset: i64,
     pub(crate) sys_flag: i32,
-    pub(crate) prepared: i64,
+    pub(crate) prepared_transaction_offset: i64,
     pub(crate) properties: &'a str,
     pub(crate) body: &'a [u8],
 }
 
 impl Default for Message<'_> {
     fn default() -> Self {
-        Message { topic: "TopicTest", queue_offset: 5, sys_flag: 0, prepared: 0, properties: "", body: b"body" }
+        Message {
+            topic: "TopicTest",
+            queue_offset: 5,
+            sys_flag: 0,
+            prepared_transaction_offset: 0,
+            properties: "",
+            body: b"body",
+        }
     }
 }
 
@@ -34,7 +41,7 @@ pub(crate) fn record(position: i64, message: &Message<'_>) -> Vec<u8> {
         born_host: host,
         store_host: host,
         reconsume_times: 0,
-        prepared_transaction_offset: PhysicalOffset(message.prepared),
+        prepared_transaction_offset: PhysicalOffset(message.prepared_transaction_offset),
         body: message.body,
         properties: message.properties.as_bytes(),
     };

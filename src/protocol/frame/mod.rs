@@ -94,8 +94,8 @@ pub fn decode(input: &mut BytesMut) -> Result<Option<Command>, FrameError> {
     let Some(word) = word_at(input, 4) else {
         return Ok(None);
     };
-    let [kind, high, middle, low] = word;
-    let serialization = match kind {
+    let [serialize_type, high, middle, low] = word;
+    let serialization = match serialize_type {
         0 => Serialization::Json,
         1 => Serialization::Binary,
         other => return Err(FrameError::SerializeType(other)),

@@ -92,7 +92,7 @@ struct Rewriter<'b> {
 
 #[derive(Clone, Copy)]
 struct OpenContainer {
-    close: u8,
+    closing_byte: u8,
     has_members: bool,
 }
 
@@ -100,9 +100,9 @@ impl<'b> Rewriter<'b> {
     fn rewrite(input: &'b [u8]) -> Result<Vec<u8>, JsonError> {
         let mut rewriter =
             Rewriter { input, position: 0, out: Vec::with_capacity(input.len() + 64), open_containers: Vec::new() };
-        rewriter.value()?;
+        rewriter.rewrite_value()?;
         while let Some(open) = rewriter.open_containers.last().copied() {
-            rewriter.member(open)?;
+            rewriter.rewrite_member(open)?;
         }
         match rewriter.peek() {
             None => Ok(rewriter.out),
@@ -111,13 +111,13 @@ impl<'b> Rewriter<'b> {
     }
 
     /// Writes a scalar, or opens an object or array.
-    fn value(&mut self) -> Result<(), JsonError> {
+    fn rewrite_value(&mut self) -> Result<(), JsonError> {
         match self.peek() {
             Some(b'{') => self.enter(b'{', b'}'),
             Some(b'[') => self.enter(b'[', b']'),
-            Some(b'"') => self.string(),
+            Some(b'"') => self.copy_string(),
             Some(_) => {
-                let scalar = self.unquoted_token()?;
+                let scalar = self.take_unquoted_token()?;
                 self.out.extend_from_slice(scalar);
                 Ok(())
             }
@@ -125,21 +125,21 @@ impl<'b> Rewriter<'b> {
         }
     }
 
-    fn enter(&mut self, character: u8, close: u8) -> Result<(), JsonError> {
+    fn enter(&mut self, opening_byte: u8, close: u8) -> Result<(), JsonError> {
         if self.open_containers.len() == DEPTH_MAX {
             return Err(self.syntax_error("less nesting"));
         }
         self.position += 1;
-        self.out.push(character);
-        self.open_containers.push(OpenContainer { close, has_members: false });
+        self.out.push(opening_byte);
+        self.open_containers.push(OpenContainer { closing_byte: close, has_members: false });
         Ok(())
     }
 
     /// Rewrites the next member of the innermost object or array, or closes it.
-    fn member(&mut self, open: OpenContainer) -> Result<(), JsonError> {
-        if self.peek() == Some(open.close) {
+    fn rewrite_member(&mut self, open: OpenContainer) -> Result<(), JsonError> {
+        if self.peek() == Some(open.closing_byte) {
             self.position += 1;
-            self.out.push(open.close);
+            self.out.push(open.closing_byte);
             self.open_containers.pop();
             return Ok(());
         }
@@ -151,11 +151,11 @@ impl<'b> Rewriter<'b> {
         if open.has_members {
             self.out.push(b',');
         }
-        if open.close == b'}' {
-            self.key()?;
+        if open.closing_byte == b'}' {
+            self.rewrite_key()?;
             self.expect_byte(b':', "a colon")?;
             self.out.push(b':');
-            if self.is_null() {
+            if self.peek_null() {
                 self.position += 4;
                 self.out.truncate(rollback_len);
                 return Ok(());
@@ -164,26 +164,26 @@ impl<'b> Rewriter<'b> {
         if let Some(innermost) = self.open_containers.last_mut() {
             innermost.has_members = true;
         }
-        self.value()
+        self.rewrite_value()
     }
 
-    fn key(&mut self) -> Result<(), JsonError> {
+    fn rewrite_key(&mut self) -> Result<(), JsonError> {
         match self.peek() {
-            Some(b'"') => self.string(),
+            Some(b'"') => self.copy_string(),
             Some(b'{') => {
-                let object = self.object_key()?;
-                self.quote(object);
+                let object = self.take_object_key()?;
+                self.write_quoted(object);
                 Ok(())
             }
             _ => {
-                let bare = self.unquoted_token()?;
-                self.quote(bare);
+                let bare = self.take_unquoted_token()?;
+                self.write_quoted(bare);
                 Ok(())
             }
         }
     }
 
-    fn quote(&mut self, text: &[u8]) {
+    fn write_quoted(&mut self, text: &[u8]) {
         self.out.push(b'"');
         for byte in text {
             if matches!(byte, b'"' | b'\\') {
@@ -195,13 +195,13 @@ impl<'b> Rewriter<'b> {
     }
 
     /// Consumes a flat object that is used as a key, and returns its text.
-    fn object_key(&mut self) -> Result<&'b [u8], JsonError> {
+    fn take_object_key(&mut self) -> Result<&'b [u8], JsonError> {
         let start = self.position;
         self.position += 1;
         loop {
             match self.input.get(self.position) {
                 Some(b'"') => {
-                    self.skip_string()?;
+                    self.take_string()?;
                 }
                 Some(b'}') => {
                     self.position += 1;
@@ -213,14 +213,14 @@ impl<'b> Rewriter<'b> {
         }
     }
 
-    fn string(&mut self) -> Result<(), JsonError> {
-        let string = self.skip_string()?;
+    fn copy_string(&mut self) -> Result<(), JsonError> {
+        let string = self.take_string()?;
         self.out.extend_from_slice(string);
         Ok(())
     }
 
     /// Consumes a string and returns it with its quotes.
-    fn skip_string(&mut self) -> Result<&'b [u8], JsonError> {
+    fn take_string(&mut self) -> Result<&'b [u8], JsonError> {
         let start = self.position;
         self.position += 1;
         loop {
@@ -237,7 +237,7 @@ impl<'b> Rewriter<'b> {
     }
 
     /// Consumes and returns a number, a literal or an unquoted key.
-    fn unquoted_token(&mut self) -> Result<&'b [u8], JsonError> {
+    fn take_unquoted_token(&mut self) -> Result<&'b [u8], JsonError> {
         let start = self.position;
         while let Some(byte) = self.input.get(self.position)
             && !byte.is_ascii_whitespace()
@@ -259,7 +259,7 @@ impl<'b> Rewriter<'b> {
         Ok(())
     }
 
-    fn is_null(&mut self) -> bool {
+    fn peek_null(&mut self) -> bool {
         self.peek();
         let rest = self.input.get(self.position..).unwrap_or_default();
         rest.strip_prefix(b"null").is_some_and(|after| after.first().is_none_or(|byte| !byte.is_ascii_alphanumeric()))

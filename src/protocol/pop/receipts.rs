@@ -83,9 +83,11 @@ impl<'a> Receipts<'a> {
         let PopResponse { pop_time, invisible_time, revive_qid: revive_queue, .. } = *response;
         Ok(Receipts {
             template: Handle { pop_time, invisible_time, revive_queue, broker_name, ..Handle::default() },
-            starts: entries("startOffsetInfo", response.start_offset_info, offset)?,
-            offsets: entries("msgOffsetInfo", response.msg_offset_info, |list| list.split(',').map(offset).collect())?,
-            order_counts: entries("orderCountInfo", response.order_count_info, |count| count.parse().ok())?,
+            starts: parse_entries("startOffsetInfo", response.start_offset_info, offset)?,
+            offsets: parse_entries("msgOffsetInfo", response.msg_offset_info, |list| {
+                list.split(',').map(offset).collect()
+            })?,
+            order_counts: parse_entries("orderCountInfo", response.order_count_info, |count| count.parse().ok())?,
         })
     }
 
@@ -113,14 +115,14 @@ impl<'a> Receipts<'a> {
     }
 }
 
-fn find<V>(entries: &[Entry<V>], wanted: Key) -> Option<&V> {
-    entries.iter().find(|(key, _)| *key == wanted).map(|(_, value)| value)
+fn find<V>(parse_entries: &[Entry<V>], wanted: Key) -> Option<&V> {
+    parse_entries.iter().find(|(key, _)| *key == wanted).map(|(_, value)| value)
 }
 
-fn entries<V>(
+fn parse_entries<V>(
     field: &'static str,
     text: Option<&str>,
-    value: impl Fn(&str) -> Option<V>,
+    parse_value: impl Fn(&str) -> Option<V>,
 ) -> Result<Vec<Entry<V>>, ReceiptError> {
     let read = |entry: &str| {
         let (flag, rest) = entry.split_once(' ')?;
@@ -129,7 +131,7 @@ fn entries<V>(
             Some((queue, offset)) => (queue, Some(QueueOffset(offset.parse().ok()?))),
             None => (key, None),
         };
-        Some(((Source::from_flag(flag)?, QueueId(queue.parse().ok()?), offset), value(rest)?))
+        Some(((Source::from_flag(flag)?, QueueId(queue.parse().ok()?), offset), parse_value(rest)?))
     };
     let invalid = |entry| ReceiptError::new(field, entry, "a retry flag, a queue and numbers");
     text.unwrap_or_default().split_terminator(';').map(|entry| read(entry).ok_or_else(|| invalid(entry))).collect()

@@ -256,9 +256,9 @@ impl<'a> RecordView<'a> {
         let physical_offset = PhysicalOffset(i64::from_be_bytes(rest.read_array()?));
         let sys_flag = i32::from_be_bytes(rest.read_array()?);
         let born_timestamp = Millis(i64::from_be_bytes(rest.read_array()?));
-        let born_host = rest.host("born host", sys_flag & BORN_HOST_V6 != 0)?;
+        let born_host = rest.read_host("born host", sys_flag & BORN_HOST_V6 != 0)?;
         let store_timestamp = Millis(i64::from_be_bytes(rest.read_array()?));
-        let store_host = rest.host("store host", sys_flag & STORE_HOST_V6 != 0)?;
+        let store_host = rest.read_host("store host", sys_flag & STORE_HOST_V6 != 0)?;
         let reconsume_times = i32::from_be_bytes(rest.read_array()?);
         let prepared_transaction_offset = PhysicalOffset(i64::from_be_bytes(rest.read_array()?));
         let body_length = i32::from_be_bytes(rest.read_array()?);
@@ -384,7 +384,7 @@ impl<'a> Reader<'a> {
         Ok(part)
     }
 
-    fn host(&mut self, field: &'static str, v6: bool) -> Result<SocketAddr, RecordError> {
+    fn read_host(&mut self, field: &'static str, v6: bool) -> Result<SocketAddr, RecordError> {
         let ip: IpAddr = if v6 {
             Ipv6Addr::from(self.read_array::<16>()?).into()
         } else {
@@ -491,7 +491,7 @@ pub(crate) fn encode_with_crc(record: &NewRecord<'_>, crc: u32, out: &mut BytesM
     out.put_i32(record.queue_id.0);
     out.put_i32(record.flag);
     out.put_slice(&[0; SYS_FLAG_AT - QUEUE_OFFSET_AT]);
-    out.put_i32(sys_flag_of(record));
+    out.put_i32(sys_flag_with_host_bits(record));
     out.put_i64(record.born_timestamp.0);
     put_host(&record.born_host, out);
     out.put_i64(0);
@@ -511,7 +511,7 @@ pub(crate) fn encode_with_crc(record: &NewRecord<'_>, crc: u32, out: &mut BytesM
     Ok(size)
 }
 
-fn sys_flag_of(record: &NewRecord<'_>) -> i32 {
+fn sys_flag_with_host_bits(record: &NewRecord<'_>) -> i32 {
     let bit = |host: &SocketAddr, bit| if host.is_ipv6() { bit } else { 0 };
     record.sys_flag & !(BORN_HOST_V6 | STORE_HOST_V6)
         | bit(&record.born_host, BORN_HOST_V6)

@@ -187,15 +187,15 @@ impl Expression {
 /// Evaluates AND (`decisive` is false) or OR (`decisive` is true). Stops at the first decisive result; without one, the
 /// result is unknown if any operand is.
 fn short_circuit(decisive: bool, results: impl Iterator<Item = ConditionResult>) -> ConditionResult {
-    let mut known = Some(!decisive);
+    let mut result_so_far = Some(!decisive);
     for result in results {
         match result? {
             Some(holds) if holds == decisive => return Ok(Some(decisive)),
             Some(_) => {}
-            None => known = None,
+            None => result_so_far = None,
         }
     }
-    Ok(known)
+    Ok(result_so_far)
 }
 
 /// Evaluates `=` as Java does: `NULL = NULL` is true, `value = NULL` is false, and `NULL = value` is unknown.

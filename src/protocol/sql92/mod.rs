@@ -67,9 +67,9 @@ impl fmt::Display for SyntaxError {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Filter {
     condition: Expression,
-    names: HashMap<String, PropertyIndex>,
+    property_indexes: HashMap<String, PropertyIndex>,
     /// How often an evaluation may scan the value of each property.
-    scans: Vec<usize>,
+    scans_per_property: Vec<usize>,
     /// The part of [`Evaluation::cost`] that does not depend on the message.
     fixed_cost: usize,
     ignored_from: Option<usize>,
@@ -110,12 +110,12 @@ impl Filter {
     /// Finds the values that the expression uses, in one pass over a message's properties.
     #[must_use]
     pub fn prepare<'a>(&'a self, properties: &'a str) -> Evaluation<'a> {
-        let mut values = smallvec![None; self.names.len()];
+        let mut values = smallvec![None; self.property_indexes.len()];
         let mut cost = self.fixed_cost + PROPERTY_BYTE_COST * properties.len();
         for (name, value) in properties::iter(properties) {
-            if let Some(&index) = self.names.get(name) {
+            if let Some(&index) = self.property_indexes.get(name) {
                 values[index] = Some(value);
-                cost = cost.saturating_add(self.scans[index].saturating_mul(value.len()));
+                cost = cost.saturating_add(self.scans_per_property[index].saturating_mul(value.len()));
             }
         }
         Evaluation { condition: &self.condition, values, cost }

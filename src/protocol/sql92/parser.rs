@@ -32,7 +32,7 @@ pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
     let ignored_from = (parser.token != Token::End).then(|| text[..parser.position].chars().count());
     let mut scans = vec![0; parser.names.len()];
     let fixed_cost = condition.cost(&mut scans);
-    Ok(Filter { condition, names: parser.names, scans, fixed_cost, ignored_from })
+    Ok(Filter { condition, property_indexes: parser.names, scans_per_property: scans, fixed_cost, ignored_from })
 }
 
 struct Parser<'t> {
@@ -77,8 +77,8 @@ impl<'t> Parser<'t> {
 
     /// Counts chained operators as nesting, because in `a = b = c` each one has the previous one as its operand. The
     /// first two operators of a chain are free.
-    fn count_chained_operator(&mut self, number: usize) -> Result<(), SyntaxError> {
-        if number < 2 { Ok(()) } else { self.enter_nesting() }
+    fn count_chained_operator(&mut self, operators_so_far: usize) -> Result<(), SyntaxError> {
+        if operators_so_far < 2 { Ok(()) } else { self.enter_nesting() }
     }
 
     /// Converts the expression that starts at `position` to a condition, or fails if it cannot be one.

@@ -59,7 +59,7 @@ pub(in crate::proxy) struct Requests {
     stream: RecvStream,
     frames: FrameDecoder,
     /// The number of bytes received since the last complete message.
-    received: usize,
+    received_bytes: usize,
     charge: Charge,
 }
 
@@ -106,7 +106,7 @@ impl Call {
             requests: Requests {
                 stream,
                 frames: FrameDecoder::default(),
-                received: 0,
+                received_bytes: 0,
                 charge: peer.request_account.new_charge(),
             },
             responses: Responses { respond, stream: None, peer: Arc::clone(peer), has_ended: false },
@@ -144,7 +144,7 @@ impl Requests {
     /// Returns the next request of a streaming call, or `None` at the end of the stream. This method is cancel safe.
     pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, GrpcFailure> {
         // The previous request has been handled, so release its charge.
-        if self.received == 0 {
+        if self.received_bytes == 0 {
             self.charge.clear();
         }
         self.next_frame(REQUEST_BYTES_MAX).await?.map(decode).transpose()
@@ -173,7 +173,7 @@ impl Requests {
     async fn next_frame(&mut self, limit: usize) -> Result<Option<Bytes>, GrpcFailure> {
         loop {
             if let Some(message) = self.frames.pop(limit)? {
-                self.received = 0;
+                self.received_bytes = 0;
                 return Ok(Some(message));
             }
             let Some(chunk) = self.stream.data().await.transpose()? else {
@@ -183,8 +183,8 @@ impl Requests {
                 };
             };
             self.stream.flow_control().release_capacity(chunk.len())?;
-            self.received += chunk.len();
-            if self.received > SMALL_MESSAGE_BYTES {
+            self.received_bytes += chunk.len();
+            if self.received_bytes > SMALL_MESSAGE_BYTES {
                 self.charge.grow(chunk.len())?;
             }
             self.frames.push(chunk);
@@ -214,8 +214,8 @@ impl Responses {
         let frame = match (frame.len() <= SMALL_MESSAGE_BYTES, &self.stream) {
             (true, None) => frame.into(),
             // A stream can queue many responses, so the limit on concurrent calls does not bound them.
-            (true, Some(_)) => self.peer.response_account.hold_small(frame)?,
-            (false, _) => self.peer.response_account.hold(frame)?,
+            (true, Some(_)) => self.peer.response_account.charge_small_buffer(frame)?,
+            (false, _) => self.peer.response_account.charge_buffer(frame)?,
         };
         self.write(frame).await
     }

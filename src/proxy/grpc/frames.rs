@@ -25,7 +25,7 @@ pub enum FrameError {
 pub struct FrameDecoder {
     /// The most recent chunk, kept without copying for as long as it need not be joined with another one.
     chunk: Bytes,
-    buffer: BytesMut,
+    joined_chunks: BytesMut,
 }
 
 impl FrameDecoder {
@@ -34,15 +34,15 @@ impl FrameDecoder {
         if self.is_empty() {
             self.chunk = chunk;
         } else {
-            self.buffer.extend_from_slice(&std::mem::take(&mut self.chunk));
-            self.buffer.extend_from_slice(&chunk);
+            self.joined_chunks.extend_from_slice(&std::mem::take(&mut self.chunk));
+            self.joined_chunks.extend_from_slice(&chunk);
         }
     }
 
     /// Returns whether no bytes are buffered.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.chunk.is_empty() && self.buffer.is_empty()
+        self.chunk.is_empty() && self.joined_chunks.is_empty()
     }
 
     /// Removes and returns the next message, if it has arrived completely.
@@ -50,7 +50,7 @@ impl FrameDecoder {
     /// # Errors
     /// Fails as soon as the prefix shows that the message is compressed or longer than `limit`.
     pub fn pop(&mut self, limit: usize) -> Result<Option<Bytes>, FrameError> {
-        let mut bytes: &[u8] = if self.buffer.is_empty() { &self.chunk } else { &self.buffer };
+        let mut bytes: &[u8] = if self.joined_chunks.is_empty() { &self.chunk } else { &self.joined_chunks };
         if bytes.len() < PREFIX_BYTES {
             return Ok(None);
         }
@@ -59,8 +59,8 @@ impl FrameDecoder {
             (0, length) if length > limit => Err(FrameError::TooLong(length, limit)),
             (0, length) if length > bytes.len() => Ok(None),
             (0, length) => {
-                if !self.buffer.is_empty() {
-                    self.chunk = std::mem::take(&mut self.buffer).freeze();
+                if !self.joined_chunks.is_empty() {
+                    self.chunk = std::mem::take(&mut self.joined_chunks).freeze();
                 }
                 Ok(Some(self.chunk.split_to(PREFIX_BYTES + length).split_off(PREFIX_BYTES)))
             }

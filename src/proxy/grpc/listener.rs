@@ -99,21 +99,21 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
     let peer = Arc::new(Peer {
         remote: stream.remote(),
         local: stream.local().unwrap_or(shared.grpc_address),
-        request_account: shared.request_bytes.new_account(),
-        response_account: shared.response_bytes.new_account(),
+        request_account: shared.request_budget.new_account(),
+        response_account: shared.response_budget.new_account(),
         long_polls: Semaphore::new(calls as usize / 2),
         last_call: AtomicI64::new(0),
         shared: Arc::clone(&shared),
     });
     let socket = BufferedSocket::new(stream);
     let Some(mut connection) = Box::pin(handshake(&shared, socket.clone())).await else { return };
-    shared.metrics.connections.fetch_add(1, Relaxed);
+    shared.metrics.open_connections.fetch_add(1, Relaxed);
     let mut calls = Calls::new();
     match socket.corked(coalesce_wakes(pin!(accept_calls(&peer, &socket, &mut connection, &mut calls)))).await {
         Ok(Ok(())) => {}
         failure => tracing::debug!(remote = %peer.remote, ?failure, "gRPC connection failed"),
     }
-    shared.metrics.connections.fetch_sub(1, Relaxed);
+    shared.metrics.open_connections.fetch_sub(1, Relaxed);
     drop((connection, socket, permit));
     // Let the remaining calls finish, because they may have to release popped messages.
     while calls.next().await.is_some() {}

@@ -46,14 +46,14 @@ impl CallMetadata {
 #[derive(Default)]
 pub struct PendingMetadata {
     waiting: VecDeque<(u32, CallMetadata)>,
-    last_stream: u32,
+    highest_stream_id: u32,
 }
 
 impl PendingMetadata {
     /// Queues empty metadata for `stream` and returns it. Returns `None` if the stream is not new or the queue is full.
     pub(super) fn begin(&mut self, stream: u32) -> Option<&mut CallMetadata> {
-        let is_new = stream > self.last_stream;
-        self.last_stream = self.last_stream.max(stream);
+        let is_new = stream > self.highest_stream_id;
+        self.highest_stream_id = self.highest_stream_id.max(stream);
         if !is_new || self.waiting.len() == PENDING_MAX {
             return None;
         }

@@ -14,12 +14,12 @@ use crate::proxy::api::reflection::{
 use crate::proxy::api::{Code, DESCRIPTORS};
 
 // Field numbers from google/protobuf/descriptor.proto.
-const FILE: u32 = 1;
-const NAME: u32 = 1;
-const PACKAGE: u32 = 2;
-const IMPORT: u32 = 3;
+const FILE_FIELD: u32 = 1;
+const NAME_FIELD: u32 = 1;
+const PACKAGE_FIELD: u32 = 2;
+const IMPORT_FIELD: u32 = 3;
 /// The fields of a file descriptor that list its messages, enums and services.
-const DEFINITIONS: [u32; 3] = [4, 5, 6];
+const DEFINITION_FIELDS: [u32; 3] = [4, 5, 6];
 
 /// The gRPC status code NOT_FOUND.
 const NOT_FOUND: i32 = 5;
@@ -60,24 +60,24 @@ fn response_for(request: &MessageRequest) -> Option<MessageResponse> {
 }
 
 fn file_named(name: &[u8]) -> Option<&'static [u8]> {
-    fields(DESCRIPTORS, FILE).find(|file| fields(file, NAME).next() == Some(name))
+    fields(DESCRIPTORS, FILE_FIELD).find(|file| fields(file, NAME_FIELD).next() == Some(name))
 }
 
 /// Returns the descriptor of the file that defines `symbol`, or the top-level definition that contains it.
 fn file_defining(symbol: &str) -> Option<&'static [u8]> {
-    fields(DESCRIPTORS, FILE).find(|file| {
+    fields(DESCRIPTORS, FILE_FIELD).find(|file| {
         let relative_name =
-            fields(file, PACKAGE).find_map(|package| symbol.as_bytes().strip_prefix(package)?.strip_prefix(b"."));
+            fields(file, PACKAGE_FIELD).find_map(|package| symbol.as_bytes().strip_prefix(package)?.strip_prefix(b"."));
         let outermost = relative_name.and_then(|relative_name| relative_name.split(|byte| *byte == b'.').next());
-        let definitions = DEFINITIONS.into_iter().flat_map(|kind| fields(file, kind));
-        definitions.flat_map(|definition| fields(definition, NAME)).any(|name| Some(name) == outermost)
+        let definitions = DEFINITION_FIELDS.into_iter().flat_map(|kind| fields(file, kind));
+        definitions.flat_map(|definition| fields(definition, NAME_FIELD)).any(|name| Some(name) == outermost)
     })
 }
 
 /// Builds a response with `file` and its direct imports. That is sufficient because each of the Proxy's files imports
 /// all of its dependencies directly.
 fn with_imports(file: &'static [u8]) -> MessageResponse {
-    let files = std::iter::once(file).chain(fields(file, IMPORT).filter_map(file_named));
+    let files = std::iter::once(file).chain(fields(file, IMPORT_FIELD).filter_map(file_named));
     MessageResponse::FileDescriptorResponse(FileDescriptorResponse {
         file_descriptor_proto: files.map(Bytes::from_static).collect(),
     })

@@ -46,7 +46,7 @@ impl<'a> ValidatedMessage<'a> {
             || Error::refused(Code::IllegalMessageId, "message id cannot be empty; the producer must set one");
         let system = system.ok_or_else(missing)?;
         require!(has_no_control_chars(&system.message_id), IllegalMessageId, "the message id has a control character");
-        check_user_properties(message, system, options)?;
+        check_tag_keys_and_user_properties(message, system, options)?;
         check_system_properties(system, options, now)?;
         let born_timestamp = system.born_timestamp.map_or(now, Timestamp::millis);
         let mut builder = build_properties(message, system, topic, born_timestamp);
@@ -89,9 +89,9 @@ pub(in crate::proxy) fn check_lite_topic(name: &str, options: &Options) -> Resul
 }
 
 /// Returns the shortest delay level that is longer than `delay` milliseconds, or the longest level if there is none.
-fn delay_level_for(levels: &DelayLevels, delay: i64) -> usize {
+fn delay_level_for(levels: &DelayLevels, delay_millis: i64) -> usize {
     let levels = levels.0.iter().map(|time| millis(*time)).zip(1..);
-    levels.clone().filter(|(time, _)| *time > delay).min().or(levels.max()).map_or(0, |(_, level)| level)
+    levels.clone().filter(|(time, _)| *time > delay_millis).min().or(levels.max()).map_or(0, |(_, level)| level)
 }
 
 const BLANK_ERROR: &str = "cannot be the char sequence of whitespace";
@@ -109,7 +109,11 @@ fn is_only_whitespace(text: &str) -> bool {
     !text.is_empty() && text.trim().is_empty()
 }
 
-fn check_user_properties(message: &Message, system: &SystemProperties, options: &Options) -> Result<(), Error> {
+fn check_tag_keys_and_user_properties(
+    message: &Message,
+    system: &SystemProperties,
+    options: &Options,
+) -> Result<(), Error> {
     let (count, limit) = (message.user_properties.len(), options.property_count);
     require!(
         count <= limit,

@@ -42,7 +42,7 @@ struct TypeDetector(Option<(u8, MessageType)>);
 
 impl TypeDetector {
     fn observe(&mut self, name: &str, value: &str) {
-        if let Some(ranked) = ranked_type(name, value).filter(|_| !value.is_empty()) {
+        if let Some(ranked) = type_with_precedence(name, value).filter(|_| !value.is_empty()) {
             self.0 = Some(self.0.map_or(ranked, |current| current.min(ranked)));
         }
     }
@@ -52,7 +52,7 @@ impl TypeDetector {
     }
 }
 
-fn ranked_type(name: &str, value: &str) -> Option<(u8, MessageType)> {
+fn type_with_precedence(name: &str, value: &str) -> Option<(u8, MessageType)> {
     match name {
         key::TRANSACTION_PREPARED if value.eq_ignore_ascii_case("true") => Some((0, MessageType::Transaction)),
         key::DELAY_TIME_LEVEL | key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => {

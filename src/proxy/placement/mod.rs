@@ -81,7 +81,7 @@ pub(super) async fn queue_of<'r>(
 
 /// Periodically updates the layouts that have an absent broker, until the Proxy stops. If only sends updated them, a
 /// broker could return unnoticed, and its next absence would be timed from the start of the previous one.
-pub(super) async fn watch(shared: Arc<Shared>) {
+pub(super) async fn watch_absent_brokers(shared: Arc<Shared>) {
     let pause = (shared.options.broker_absence / 4).clamp(Duration::from_millis(250), CACHE_MAX_AGE);
     while timeout(pause, shared.env.tasks.cancelled()).await.is_err() {
         tokio::select! {
@@ -130,7 +130,7 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
 /// Returns the brokers that this Proxy is about to mark as absent but that no longer have the topic. This happens when
 /// the stored layout belongs to a deleted topic of the same name. Such brokers must be removed now: if
 /// [`watch_absent_brokers`] removed them later, the keys would move and lose their ordering.
-async fn newly_deleted(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
+async fn brokers_that_deleted_topic(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
     let cached = shared.placements.layouts.peek(topic);
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };
     let cached = cached.unwrap_or_default();
@@ -166,19 +166,19 @@ async fn cached_layout(
 /// Applies the route to the newest known layout, and stores the result at the NameServers if it differs from theirs.
 async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, deleted: &[String]) -> Arc<QueueLayout> {
     let Placements { layouts, watched } = &shared.placements;
-    let absence = millis(shared.options.broker_absence);
+    let absence_timeout_millis = millis(shared.options.broker_absence);
     let stored = match layouts.peek(topic) {
-        _ if absence == 0 => None,
+        _ if absence_timeout_millis == 0 => None,
         Some(_) => timeout(REFRESH_TIMEOUT, fetch_layout(shared, topic)).await.ok().flatten(),
         None => fetch_layout(shared, topic).await,
     };
     let mut deleted = deleted.to_vec();
     if let Some(stored) = &stored {
-        deleted.extend(newly_deleted(shared, topic, route, stored).await);
+        deleted.extend(brokers_that_deleted_topic(shared, topic, route, stored).await);
     }
     let (cached, now) = (layouts.peek(topic).unwrap_or_default(), shared.wall_now());
     let newest = stored.as_ref().filter(|stored| stored.version >= cached.version).unwrap_or(&cached);
-    let mut layout = newest.without(&deleted, now).updated(writable_brokers(route), now, absence);
+    let mut layout = newest.without(&deleted, now).updated(writable_brokers(route), now, absence_timeout_millis);
     match &stored {
         // Keep the version, so that a layout computed without the stored one does not replace it later.
         None => layout.version = cached.version,

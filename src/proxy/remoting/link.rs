@@ -41,8 +41,8 @@ pub(super) struct ForwardRequest {
 pub(super) struct Link {
     relay: Arc<Relay>,
     broker: String,
-    open: Option<BrokerConnection>,
-    calls: Arc<Semaphore>,
+    broker_connection: Option<BrokerConnection>,
+    call_permits: Arc<Semaphore>,
 }
 
 struct BrokerConnection {
@@ -55,14 +55,14 @@ struct BrokerConnection {
 impl Link {
     pub(super) fn new(relay: &Arc<Relay>, broker: &str) -> Link {
         let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
-        Link { relay: Arc::clone(relay), broker: broker.to_owned(), open: None, calls }
+        Link { relay: Arc::clone(relay), broker: broker.to_owned(), broker_connection: None, call_permits: calls }
     }
 
     /// Forwards requests until the client has disconnected and its last requests have completed. The task also ends
     /// when it has neither a broker connection nor queued requests.
     pub(super) async fn run(mut self, mut queued_requests: Receiver<Box<ForwardRequest>>) {
         while let Some(forward_request) = queued_requests.recv().await {
-            match self.connection().await {
+            match self.ensure_connection().await {
                 // `ensure_connection` has just sent this heartbeat, or an identical one was sent a moment ago.
                 Ok(_) if forward_request.command.code == request::HEART_BEAT => {
                     forward_request.reply.respond(Command::default())
@@ -76,25 +76,25 @@ impl Link {
                         .for_each(|forward_request| forward_request.reply.respond(error_response.clone()));
                 }
             }
-            if self.open.is_none() {
+            if self.broker_connection.is_none() {
                 self.relay.forget_link_if(&self.broker, || queued_requests.is_empty());
             }
         }
-        let _all_completed = self.calls.acquire_many(CALLS_MAX).await;
-        if let Some(open) = self.open {
+        let _all_completed = self.call_permits.acquire_many(CALLS_MAX).await;
+        if let Some(open) = self.broker_connection {
             open.connection.close("its client has left the Proxy");
         }
     }
 
     /// Returns a connection to the current master, after making sure that the client's latest heartbeat was sent over
     /// it.
-    async fn connection(&mut self) -> Result<Connection, Command> {
+    async fn ensure_connection(&mut self) -> Result<Connection, Command> {
         let master = self.relay.shared.routes.master(&self.broker).await;
         let address = master.map_err(|error| error_response(response::SYSTEM_ERROR, error))?.address;
-        if let Some(open) = self.open.take_if(|open| open.address != address) {
+        if let Some(open) = self.broker_connection.take_if(|open| open.address != address) {
             open.connection.close("the broker has another master");
         }
-        let open = match self.open.take_if(|open| !open.connection.is_closed()) {
+        let open = match self.broker_connection.take_if(|open| !open.connection.is_closed()) {
             Some(open) => open,
             None => {
                 let service: Arc<dyn Service> = Arc::new(BrokerToClient(Arc::clone(&self.relay)));
@@ -103,7 +103,7 @@ impl Link {
                 BrokerConnection { address, connection, heartbeat: None }
             }
         };
-        let open = self.open.insert(open);
+        let open = self.broker_connection.insert(open);
         if let Some(latest) = self.relay.heartbeat()
             && !open.heartbeat.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &latest))
         {
@@ -121,12 +121,14 @@ impl Link {
         let poll_time = destination::poll_time(&command);
         let permit = match poll_time {
             Some(_) => None,
-            None => Arc::clone(&self.calls).acquire_owned().await.ok(),
+            None => Arc::clone(&self.call_permits).acquire_owned().await.ok(),
         };
         let relay = Arc::clone(&self.relay);
         self.relay.spawn_in_order(async move {
             let response = match poll_time {
-                Some(poll_time) => poll(&connection, command, poll_time, &mut reply, relay.client.in_flight()).await,
+                Some(poll_time) => {
+                    forward_long_poll(&connection, command, poll_time, &mut reply, relay.client.in_flight()).await
+                }
                 None => connection.call(command, RESPONSE_TIMEOUT).await,
             };
             reply.respond(response.unwrap_or_else(|error| failure_response(&relay, &error)));
@@ -139,7 +141,7 @@ impl Link {
 /// responses may exceed what can be buffered for it. So a pull or pop first waits for a read permit, which it gets when
 /// the client has buffer space. It then fetches the messages that are available right now, and becomes a long poll at
 /// the broker only if there are none.
-async fn poll(
+async fn forward_long_poll(
     broker: &Connection,
     command: Command,
     poll_time: Duration,

@@ -41,9 +41,9 @@ const HTTP2_PREFACE_START: &[u8] = b"PRI ";
 /// Opens the Proxy's remoting port.
 pub(super) fn open(shared: &Arc<Shared>, outgoing: Client, dispatch: &Dispatch) -> Result<OpenPort, dispatch::Error> {
     let address = SocketAddr::new(shared.options.bind, shared.options.remoting_port);
-    let port = Arc::new(RemotingService { shared: Arc::clone(shared), outgoing, relays: Mutex::default() });
+    let service = Arc::new(RemotingService { shared: Arc::clone(shared), outgoing, relays: Mutex::default() });
     let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));
-    dispatch.with_greeter(port.clone()).open(&shared.owner, address, Some(&admission), port)
+    dispatch.with_greeter(service.clone()).open(&shared.owner, address, Some(&admission), service)
 }
 
 struct RemotingService {

@@ -127,19 +127,20 @@ impl Relay {
         locked(&self.state)
     }
 
-    fn forward(self: &Arc<Self>, broker: &str, job: ForwardRequest) {
-        let busy =
-            |job: ForwardRequest, reason: String| job.reply.respond(error_response(response::SYSTEM_BUSY, reason));
+    fn forward(self: &Arc<Self>, broker: &str, forward_request: ForwardRequest) {
+        let busy = |forward_request: ForwardRequest, reason: String| {
+            forward_request.reply.respond(error_response(response::SYSTEM_BUSY, reason))
+        };
         let mut state = self.state();
         if !state.links.contains_key(broker) && state.links.len() < LINKS_MAX {
-            let (link, jobs) = mailbox::bounded(JOBS_MAX);
-            self.spawn(Link::new(self, broker).run(jobs));
+            let (link, queued_requests) = mailbox::bounded(JOBS_MAX);
+            self.spawn(Link::new(self, broker).run(queued_requests));
             state.links.insert(broker.to_owned(), link);
         }
         let Some(link) = state.links.get(broker) else {
-            return busy(job, format!("this client uses {LINKS_MAX} brokers already"));
+            return busy(forward_request, format!("this client uses {LINKS_MAX} brokers already"));
         };
-        if let Err(full) = link.try_send(Box::new(job)) {
+        if let Err(full) = link.try_send(Box::new(forward_request)) {
             busy(
                 *full.into_inner(),
                 format!("this client already has {JOBS_MAX} requests waiting for broker {broker}"),
@@ -159,7 +160,9 @@ impl Relay {
 
     async fn serve(self: Arc<Self>, destination: Destination, ForwardRequest { command, reply }: ForwardRequest) {
         let candidates = match destination {
-            Destination::Route => return reply.respond(self.route(command).await.unwrap_or_else(identity)),
+            Destination::Route => {
+                return reply.respond(self.fetch_and_rewrite_route(command).await.unwrap_or_else(identity));
+            }
             Destination::Heartbeat => {
                 return reply.respond(self.handle_heartbeat(command).await.unwrap_or_else(identity));
             }
@@ -177,25 +180,27 @@ impl Relay {
             },
         };
         match candidates {
-            Ok(brokers) => self.first_success(&brokers, ForwardRequest { command, reply }).await,
+            Ok(brokers) => self.forward_until_success(&brokers, ForwardRequest { command, reply }).await,
             Err(refused) => reply.respond(refused),
         }
     }
 
     /// Tries the brokers in order until one succeeds. The last broker's response goes to the client even if it is an
     /// error.
-    async fn first_success(self: &Arc<Self>, brokers: &[String], job: ForwardRequest) {
+    async fn forward_until_success(self: &Arc<Self>, brokers: &[String], forward_request: ForwardRequest) {
         let Some((last, others)) = brokers.split_last() else {
-            return job.reply.respond(error_response(response::SYSTEM_ERROR, "no broker has a topic of this request"));
+            return forward_request
+                .reply
+                .respond(error_response(response::SYSTEM_ERROR, "no broker has a topic of this request"));
         };
         for broker in others {
-            if let Ok(response) = self.request_broker(broker, job.command.clone()).await
+            if let Ok(response) = self.request_broker(broker, forward_request.command.clone()).await
                 && response.code == response::SUCCESS
             {
-                return job.reply.respond(response);
+                return forward_request.reply.respond(response);
             }
         }
-        self.forward(last, job);
+        self.forward(last, forward_request);
     }
 
     /// Returns the names of the brokers that have `topic`, sorted.
@@ -246,7 +251,7 @@ impl Relay {
 
     /// Fetches a route and replaces its broker addresses with the Proxy's. This bypasses the cache, because clients
     /// cache routes themselves and query only when they need a fresh one.
-    async fn route(&self, command: Command) -> ResponseResult {
+    async fn fetch_and_rewrite_route(&self, command: Command) -> ResponseResult {
         let response = self
             .shared
             .routes

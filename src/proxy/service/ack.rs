@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{BATCH_MAX, invisible_millis, overall_status, required_group, required_topic, with_code_prefix};
+use super::{BATCH_MAX, checked_invisible_millis, overall_status, required_group, required_topic, with_code_prefix};
 use crate::proxy::api::{self, Code};
 use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
@@ -45,11 +45,14 @@ pub(in crate::proxy) async fn change_invisible(
     let changed = async {
         let (shared, topic, group) =
             (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
-        let millis = invisible_millis(shared, request.invisible_duration, Duration::ZERO)?;
+        let millis = checked_invisible_millis(shared, request.invisible_duration, Duration::ZERO)?;
         let delivery = take_delivery(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
         delivery.receipt.check_not_expired(shared.wall_now())?;
         delivery
-            .change_visibility(shared, VisibilityChange { millis, suspend: request.suspend(), is_by_proxy: false })
+            .change_visibility(
+                shared,
+                VisibilityChange { invisible_millis: millis, suspend: request.suspend(), is_by_proxy: false },
+            )
             .await
     };
     // Clients adopt the receipt handle in the response regardless of its status, so a failure returns the old handle.

@@ -134,7 +134,7 @@ pub(in crate::proxy) async fn terminate(
         session::end_session(
             caller.shared(),
             &session,
-            VisibilityChange { millis: FINAL_ACK_GRACE_MILLIS, ..VisibilityChange::RELEASE },
+            VisibilityChange { invisible_millis: FINAL_ACK_GRACE_MILLIS, ..VisibilityChange::RELEASE },
         );
     }
     Ok(api::NotifyClientTerminationResponse::default())

@@ -95,7 +95,7 @@ fn required_group(group: &Option<Resource>) -> Result<&str, Error> {
     Ok(name)
 }
 
-fn invisible_millis(shared: &Shared, requested: Option<api::Duration>, min: Duration) -> Result<i64, Error> {
+fn checked_invisible_millis(shared: &Shared, requested: Option<api::Duration>, min: Duration) -> Result<i64, Error> {
     let (requested, min, max) =
         (requested.map_or(0, api::Duration::millis), millis(min), millis(shared.options.invisible_max));
     require!(

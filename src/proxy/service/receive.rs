@@ -15,7 +15,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
-use super::{filter, invisible_millis, lite, pop_response, prefixed_no_queue_error, required_group, required_topic};
+use super::{
+    checked_invisible_millis, filter, lite, pop_response, prefixed_no_queue_error, required_group, required_topic,
+};
 use crate::config::Proxy as Options;
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::{request, response};
@@ -70,7 +72,7 @@ struct ReceivePoll<'a> {
     /// each master separately.
     other_masters: Vec<Master>,
     is_abandoned: AtomicBool,
-    wait: Duration,
+    poll_time: Duration,
     invisible_time: i64,
     batch_size: i32,
     auto_renew: bool,
@@ -109,7 +111,7 @@ impl<'a> ReceivePoll<'a> {
         let (topic, group_name) = (required_topic(&resource)?, required_group(&request.group)?);
         let subscription = filter::to_subscription(topic, request.filter_expression.as_ref(), shared.wall_now())?;
         filter::yield_if_long(request.filter_expression.as_ref()).await;
-        let requested = || invisible_millis(shared, request.invisible_duration, shared.options.invisible_min);
+        let requested = || checked_invisible_millis(shared, request.invisible_duration, shared.options.invisible_min);
         let requested = (!request.auto_renew).then(requested).transpose()?;
         require!(
             request.batch_size > 0,
@@ -127,7 +129,7 @@ impl<'a> ReceivePoll<'a> {
         if is_lite {
             lite::check_parent_topic(&group, topic)?;
         }
-        check_leases(caller, &session, is_lite).await?;
+        enforce_lease_limits(caller, &session, is_lite).await?;
         require!(
             caller.peer.response_account.held() < UNREAD_BYTES_MAX,
             TooManyRequests,
@@ -164,7 +166,7 @@ impl<'a> ReceivePoll<'a> {
             master,
             other_masters: others,
             is_abandoned: AtomicBool::new(false),
-            wait,
+            poll_time: wait,
             invisible_time,
             _permits: permits,
         }))
@@ -172,7 +174,7 @@ impl<'a> ReceivePoll<'a> {
 
     async fn pop(&self) -> Result<PopResult<'_>, Error> {
         match self.other_masters.is_empty() {
-            true => self.pop_at(&self.master, self.wait).await,
+            true => self.pop_at(&self.master, self.poll_time).await,
             false => Box::pin(self.pop_anywhere()).await,
         }
     }
@@ -180,7 +182,7 @@ impl<'a> ReceivePoll<'a> {
     /// Pops from any master that has messages now. If none has any, long-polls the master that the client named.
     async fn pop_anywhere(&self) -> Result<PopResult<'_>, Error> {
         let shared = self.caller.shared();
-        let until = shared.monotonic_now() + self.wait;
+        let until = shared.monotonic_now() + self.poll_time;
         let failure = match self.pop_at(&self.master, Duration::ZERO).await {
             Err(failure) if !self.is_abandoned.load(Relaxed) => failure,
             outcome => return outcome,
@@ -220,7 +222,7 @@ impl<'a> ReceivePoll<'a> {
         NotificationResponse::decode(&response.ext).ok()?.has_msg.then_some(master)
     }
 
-    async fn pop_at<'m>(&self, master: &'m Master, wait: Duration) -> Result<PopResult<'m>, Error> {
+    async fn pop_at<'m>(&self, master: &'m Master, poll_time: Duration) -> Result<PopResult<'m>, Error> {
         if self.is_abandoned.load(Relaxed) {
             return Err(no_new_message());
         }
@@ -238,10 +240,10 @@ impl<'a> ReceivePoll<'a> {
             other => other,
         };
         // A `born_time` of 0 means the current time on the broker's clock, except in a lite pop at a Java broker.
-        let omits_time = wait.is_zero() && self.group.lite_parent().is_none();
+        let omits_time = poll_time.is_zero() && self.group.lite_parent().is_none();
         let mut born_time = if omits_time { 0 } else { self.caller.shared().wall_now().0 };
         loop {
-            let call = link.begin_call(self.pop_request(wait, born_time)?, wait + POP_RESPONSE_GRACE);
+            let call = link.begin_call(self.pop_request(poll_time, born_time)?, poll_time + POP_RESPONSE_GRACE);
             let call = call.map_err(Error::from).map_err(map_error)?;
             match call.await.map_err(Error::from).and_then(ensure_success) {
                 // The broker considers the pop expired although the client is still waiting, so the Proxy's clock must
@@ -427,7 +429,7 @@ impl<'a> ReceivePoll<'a> {
 
 /// Refuses a push consumer that holds too many messages. Before it does, it drops the leases of messages that were
 /// finished through another Proxy.
-async fn check_leases(caller: &Caller, session: &Arc<Session>, is_lite: bool) -> Result<(), Error> {
+async fn enforce_lease_limits(caller: &Caller, session: &Arc<Session>, is_lite: bool) -> Result<(), Error> {
     let shared = caller.shared();
     let check = || {
         let held = session.lease_count();

@@ -34,7 +34,7 @@ pub(in crate::proxy) async fn route(
     let queues = route.brokers.iter().flat_map(|broker_queues| {
         (0..broker_queues.read_queues.max(broker_queues.write_queues).max(1)).map(|id| MessageQueue {
             accept_message_types: types.iter().map(|kind| i32::from(*kind)).collect(),
-            ..queue(&request.topic, broker_queues, Some(id), &endpoints)
+            ..to_message_queue(&request.topic, broker_queues, Some(id), &endpoints)
         })
     });
     Ok(api::QueryRouteResponse { status: None, message_queues: queues.collect() })
@@ -57,14 +57,14 @@ pub(in crate::proxy) async fn assignment(
     let assignments = route.readable().flat_map(|broker_queues| {
         let ids = 0..if by_queue { broker_queues.read_queues } else { 1 };
         ids.map(|id| Assignment {
-            message_queue: Some(queue(&request.topic, broker_queues, by_queue.then_some(id), &endpoints)),
+            message_queue: Some(to_message_queue(&request.topic, broker_queues, by_queue.then_some(id), &endpoints)),
         })
     });
     Ok(api::QueryAssignmentResponse { status: None, assignments: assignments.collect() })
 }
 
 /// Describes the broker's queue `id`, or all of its queues (as id -1) if `id` is `None`.
-fn queue(
+fn to_message_queue(
     topic: &Option<Resource>,
     broker_queues: &BrokerQueues,
     id: Option<u16>,

@@ -62,11 +62,11 @@ pub(in crate::proxy) async fn send(
 
 fn call_status(entries: &[SendResultEntry]) -> Option<api::Status> {
     let status = overall_status(entries.iter().flat_map(|entry| &entry.status))?;
-    Some(if send_status(status.code()).is_some() { with_code_prefix(status) } else { status })
+    Some(if java_send_status_name(status.code()).is_some() { with_code_prefix(status) } else { status })
 }
 
 fn failure_status(error: &Error) -> api::Status {
-    match send_status(error.code()) {
+    match java_send_status_name(error.code()) {
         Some(name) => error.with_prefix(&format!("send message failed, sendStatus={name}")).status(),
         None => error.status(),
     }
@@ -74,7 +74,7 @@ fn failure_status(error: &Error) -> api::Status {
 
 /// Returns Java's `SendStatus` name for a code that means the message may be stored, but without the broker's
 /// configured durability.
-fn send_status(code: Code) -> Option<&'static str> {
+fn java_send_status_name(code: Code) -> Option<&'static str> {
     match code {
         Code::MasterPersistenceTimeout => Some("FLUSH_DISK_TIMEOUT"),
         Code::SlavePersistenceTimeout => Some("FLUSH_SLAVE_TIMEOUT"),
@@ -145,7 +145,7 @@ async fn send_to_broker(
         let (_, physical_offset) = message_id::decode(stored.msg_id)
             .ok_or_else(|| Error::malformed_response("msgId does not contain a commit log offset"))?;
         entry.transaction_id =
-            TransactionId { broker: &master.name, offset: stored.queue_offset, physical_offset }.to_string();
+            TransactionId { broker: &master.name, queue_offset: stored.queue_offset, physical_offset }.to_string();
     }
     Ok(entry)
 }
@@ -166,7 +166,7 @@ pub(in crate::proxy) async fn end_transaction(
     let header = EndTransaction {
         topic: Some(topic),
         producer_group: topic,
-        tran_state_table_offset: id.offset,
+        tran_state_table_offset: id.queue_offset,
         commit_log_offset: id.physical_offset,
         commit_or_rollback,
         from_transaction_check: request.source() == TransactionSource::SourceServerCheck,

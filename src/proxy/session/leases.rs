@@ -79,13 +79,13 @@ impl Leases {
             started_at: now,
             expires_at: now + Duration::from_millis(receipt.handle.invisible_time.unsigned_abs()),
         };
-        self.0.insert(key(receipt), lease);
+        self.0.insert(lease_key(receipt), lease);
     }
 
     pub(super) fn remove(&mut self, delivery: &Delivery<'_>) {
         // A simple consumer has no leases, so avoid allocating the key.
         if !self.0.is_empty() {
-            self.0.remove(&key(&delivery.receipt));
+            self.0.remove(&lease_key(&delivery.receipt));
         }
     }
 
@@ -109,7 +109,12 @@ impl Leases {
 
     /// Drops expired leases, and returns those due for renewal, grouped by broker. A lease is due when at most half of
     /// `lease_time` remains, unless it is older than `max_age`.
-    pub(super) fn take_due(&mut self, now: Duration, lease_time: Duration, max_age: Duration) -> Vec<Vec<Lease>> {
+    pub(super) fn begin_due_renewals(
+        &mut self,
+        now: Duration,
+        lease_time: Duration,
+        max_age: Duration,
+    ) -> Vec<Vec<Lease>> {
         self.0.retain(|_, lease| now < lease.expires_at);
         if self.0.is_empty() {
             self.0.shrink_to_fit();
@@ -130,21 +135,23 @@ impl Leases {
 
     /// Returns whether the consumer still holds the message under this lease.
     pub(super) fn contains(&self, lease: &Lease) -> bool {
-        let current = lease.delivery().ok().and_then(|delivery| self.0.get(&key(&delivery.receipt)));
+        let current = lease.delivery().ok().and_then(|delivery| self.0.get(&lease_key(&delivery.receipt)));
         current.is_some_and(|current| current.started_at == lease.started_at)
     }
 
     /// Completes a visibility change and stores `receipt`. `expires_at` is the new expiry, or `None` if the change
     /// failed.
     pub(super) fn finish_change(&mut self, lease: &Lease, receipt: &Receipt<'_>, expires_at: Option<Duration>) {
-        if let Some(current) = self.0.get_mut(&key(receipt)).filter(|current| current.started_at == lease.started_at) {
+        if let Some(current) =
+            self.0.get_mut(&lease_key(receipt)).filter(|current| current.started_at == lease.started_at)
+        {
             (current.receipt, current.expires_at, current.is_changing) =
                 (receipt.to_string(), expires_at.unwrap_or(lease.expires_at), false);
         }
     }
 }
 
-fn key(receipt: &Receipt<'_>) -> LeaseKey {
+fn lease_key(receipt: &Receipt<'_>) -> LeaseKey {
     (receipt.handle.broker_name.to_owned(), receipt.physical_offset)
 }
 
@@ -160,8 +167,10 @@ mod tests {
         Delivery { group: "g", topic: "t", lite_topic: None, receipt: Receipt::parse(receipt).unwrap() }
     }
 
-    fn due(leases: &mut Leases, second: u64) -> Vec<Lease> {
-        leases.take_due(Duration::from_secs(second), Duration::from_secs(60), Duration::from_secs(70)).concat()
+    fn begin_due_at_second(leases: &mut Leases, second: u64) -> Vec<Lease> {
+        leases
+            .begin_due_renewals(Duration::from_secs(second), Duration::from_secs(60), Duration::from_secs(70))
+            .concat()
     }
 
     #[test]
@@ -169,20 +178,20 @@ mod tests {
         let mut leases = Leases::default();
         leases.add(&delivery("0 0 60000 0 0 ours 0 0 7 r"), peer(1), Duration::ZERO);
         leases.add(&delivery("0 0 60000 0 0 javas 0 0 7"), peer(1), Duration::ZERO);
-        assert!(due(&mut leases, 29).is_empty());
-        let first = due(&mut leases, 30);
-        assert_eq!((first.len(), due(&mut leases, 31).len()), (1, 0));
+        assert!(begin_due_at_second(&mut leases, 29).is_empty());
+        let first = begin_due_at_second(&mut leases, 30);
+        assert_eq!((first.len(), begin_due_at_second(&mut leases, 31).len()), (1, 0));
         leases.finish_change(
             &first[0],
             &delivery("0 30000 60000 0 0 ours 0 0 7").receipt,
             Some(Duration::from_secs(90)),
         );
-        assert!(due(&mut leases, 59).is_empty());
-        let failed = due(&mut leases, 60).remove(0);
+        assert!(begin_due_at_second(&mut leases, 59).is_empty());
+        let failed = begin_due_at_second(&mut leases, 60).remove(0);
         assert_eq!(failed.receipt, "0 30000 60000 0 0 ours 0 0 7");
         leases.finish_change(&failed, &failed.delivery().unwrap().receipt, None);
-        assert_eq!((due(&mut leases, 70).len(), leases.len()), (0, 1));
-        assert_eq!((due(&mut leases, 90).len(), leases.len()), (0, 0));
+        assert_eq!((begin_due_at_second(&mut leases, 70).len(), leases.len()), (0, 1));
+        assert_eq!((begin_due_at_second(&mut leases, 90).len(), leases.len()), (0, 0));
     }
 
     #[test]
@@ -192,8 +201,10 @@ mod tests {
             leases.add(&delivery(&format!("0 0 60000 0 0 {broker} 0 0 7 r")), peer(port), Duration::from_secs(second));
         }
         leases.on_connection_lost(peer(1), Duration::from_secs(10), Duration::from_secs(20));
-        let renewed: BTreeSet<String> =
-            due(&mut leases, 50).iter().map(|lease| key(&lease.delivery().unwrap().receipt).0).collect();
+        let renewed: BTreeSet<String> = begin_due_at_second(&mut leases, 50)
+            .iter()
+            .map(|lease| lease_key(&lease.delivery().unwrap().receipt).0)
+            .collect();
         assert_eq!(renewed, ["arrived", "balanced"].map(str::to_owned).into());
     }
 
@@ -201,7 +212,7 @@ mod tests {
     fn a_renewal_that_finishes_after_the_ack_does_not_restore_the_lease() {
         let (mut leases, delivery) = (Leases::default(), delivery("0 0 60000 0 0 a 0 0 7 r"));
         leases.add(&delivery, peer(1), Duration::ZERO);
-        let renewing = due(&mut leases, 30);
+        let renewing = begin_due_at_second(&mut leases, 30);
         leases.remove(&delivery);
         leases.finish_change(&renewing[0], &delivery.receipt, Some(Duration::from_secs(90)));
         assert_eq!(leases.len(), 0);

@@ -135,7 +135,7 @@ impl Session {
         let mut state = self.state();
         // A producer without a telemetry stream is not registered, because it would take transaction check-backs away
         // from producers that can respond.
-        let is_present = state.outbox().is_some() || state.profile.group.is_some() && !state.has_left;
+        let is_present = state.outbox().is_some() || state.profile.group.is_some() && !state.is_unregistered;
         if !is_present
             || state.has_ended
             || state.liveness.is_some()
@@ -180,7 +180,7 @@ impl Session {
             broker: Arc::clone(&master.name),
             clock: Arc::clone(&shared.env.clock),
         };
-        let connection = shared.brokers.link(master, self.remote, Arc::new(relay)).await?;
+        let connection = shared.brokers.open_link(master, self.remote, Arc::new(relay)).await?;
         let link = Link { address: Arc::clone(&master.address), connection: connection.clone() };
         let mut state = self.state();
         if let Some(existing) = find_open_link(&mut state.links, master) {

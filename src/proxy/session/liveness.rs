@@ -17,7 +17,7 @@ pub(super) struct LivenessCheck {
     next_check: Option<Duration>,
     /// A negative result before this time is not final, because a new master learns of the consumer only after a few
     /// seconds.
-    trusted_until: Duration,
+    assumed_alive_until: Duration,
     is_dead: bool,
 }
 
@@ -35,7 +35,7 @@ impl LivenessCheck {
         LivenessCheck {
             silence_timeout,
             next_check: Some(now + silence_timeout / 32),
-            trusted_until: now,
+            assumed_alive_until: now,
             is_dead: false,
         }
     }
@@ -51,9 +51,9 @@ impl LivenessCheck {
     /// responded.
     pub(super) fn on_check_result(&mut self, may_be_alive: bool, now: Duration) {
         if may_be_alive {
-            self.trusted_until = now + self.silence_timeout / 2;
+            self.assumed_alive_until = now + self.silence_timeout / 2;
         }
-        self.is_dead = now >= self.trusted_until && !may_be_alive;
+        self.is_dead = now >= self.assumed_alive_until && !may_be_alive;
         self.next_check = Some(now + self.silence_timeout / 8);
     }
 }

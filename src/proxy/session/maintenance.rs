@@ -75,7 +75,7 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
         }
     }
     state.pending_requests.retain(|pending| now < pending.deadline);
-    let due = state.leases.take_due(now, options.lease_time, options.renew_max);
+    let due = state.leases.begin_due_renewals(now, options.lease_time, options.renew_max);
     start_changes(shared, session, due, VisibilityChange::renewal(millis(options.lease_time)));
     drop(state);
     session.heartbeat_if_due(shared, now);
@@ -179,7 +179,7 @@ async fn change_leases(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<L
 async fn change_lease(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, change: VisibilityChange) {
     let is_held = || session.state().leases.contains(&lease);
     let (true, Ok(delivery)) = (is_held(), lease.delivery()) else { return };
-    let expires_at = shared.monotonic_now() + Duration::from_millis(change.millis.unsigned_abs());
+    let expires_at = shared.monotonic_now() + Duration::from_millis(change.invisible_millis.unsigned_abs());
     match delivery.change_visibility(&shared, change).await {
         Ok(receipt) => session.state().leases.finish_change(&lease, &receipt, Some(expires_at)),
         Err(Error::Refused(Code::InvalidReceiptHandle, _)) if is_held() => session.remove_lease(&delivery),

@@ -62,7 +62,7 @@ struct State {
     has_aborted_stream: bool,
     /// Whether the client was unregistered from its brokers, after an aborted stream or a silence, and has not called
     /// since.
-    has_left: bool,
+    is_unregistered: bool,
     /// The liveness check that runs while the client makes no calls to this Proxy but still holds messages.
     liveness: Option<liveness::LivenessCheck>,
     has_ended: bool,
@@ -178,13 +178,13 @@ impl Session {
 
 impl State {
     fn on_contact(&mut self, now: Duration) {
-        (self.last_contact, self.has_left, self.liveness) = (now, false, None);
+        (self.last_contact, self.is_unregistered, self.liveness) = (now, false, None);
     }
 
     /// Closes the links, which makes the brokers drop the client's registration through this Proxy.
     fn unregister(&mut self) {
         self.links.clear();
-        (self.has_left, self.next_heartbeat) = (true, Duration::ZERO);
+        (self.is_unregistered, self.next_heartbeat) = (true, Duration::ZERO);
     }
 
     fn outbox(&self) -> Option<Arc<TelemetryOutbox>> {

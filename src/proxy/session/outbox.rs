@@ -15,7 +15,7 @@ use crate::proxy::budget::Account;
 use crate::proxy::locked;
 
 /// The maximum number of commands queued for one client.
-const QUEUED_MAX: usize = 4_096;
+const QUEUED_COMMANDS_MAX: usize = 4_096;
 
 /// The outgoing frames of one telemetry stream. The stream owns the outbox, and the session holds only a weak
 /// reference.
@@ -33,7 +33,9 @@ impl TelemetryOutbox {
     /// Queues a frame. Returns `false` if the queue is full or the memory budget is exhausted.
     pub(super) fn push(&self, frame: Vec<u8>) -> bool {
         let mut frames = locked(&self.frames);
-        let (true, Ok(frame)) = (frames.len() < QUEUED_MAX, self.account.hold(frame)) else { return false };
+        let (true, Ok(frame)) = (frames.len() < QUEUED_COMMANDS_MAX, self.account.charge_buffer(frame)) else {
+            return false;
+        };
         frames.push_back(frame);
         self.notify.notify_one();
         true

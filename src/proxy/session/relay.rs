@@ -83,7 +83,7 @@ impl TelemetryRelay {
                 let header = CheckTransactionState::decode(&command.ext).map_err(Error::malformed_response)?;
                 let id = TransactionId {
                     broker: &self.broker,
-                    offset: header.tran_state_table_offset,
+                    queue_offset: header.tran_state_table_offset,
                     physical_offset: header.commit_log_offset,
                 };
                 let check = api::RecoverOrphanedTransactionCommand {

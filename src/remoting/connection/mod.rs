@@ -47,7 +47,7 @@ struct Shared {
     id: ConnectionId,
     peer: SocketAddr,
     /// The client's address from a PROXY protocol header, set before the first request.
-    proxied: OnceLock<SocketAddr>,
+    proxy_source: OnceLock<SocketAddr>,
     local: SocketAddr,
     transport: Arc<Transport>,
     counters: Arc<Counters>,
@@ -131,7 +131,7 @@ impl Connection {
             shared: Arc::new(Shared {
                 id: transport.next_connection_id(),
                 peer,
-                proxied: OnceLock::new(),
+                proxy_source: OnceLock::new(),
                 local,
                 transport: Arc::clone(transport),
                 counters: Arc::clone(counters),
@@ -151,7 +151,7 @@ impl Connection {
     /// Returns the peer's address, or the source address in the PROXY protocol header if there was one.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
-        self.shared.proxied.get().copied().unwrap_or(self.shared.peer)
+        self.shared.proxy_source.get().copied().unwrap_or(self.shared.peer)
     }
 
     /// The local address of the socket.
@@ -194,7 +194,7 @@ impl Connection {
         let bytes = command.weight();
         outbox.bytes += bytes;
         outbox.unthrottled_bytes += if is_throttled { 0 } else { bytes };
-        self.shared.transport.outbound.acquire(bytes);
+        self.shared.transport.outbound_budget.acquire(bytes);
         if outbox.commands.capacity() == 0 {
             // The responses of a batch arrive together, so preallocate to avoid repeated reallocation.
             outbox.commands.reserve(1 + self.in_flight().min(RESPONSES_RESERVED_MAX));
@@ -218,13 +218,16 @@ impl Connection {
     }
 
     /// Returns this port's share of the budget for partially received frames.
-    pub(super) fn partial_budget(&self) -> PortBudget<'_> {
-        PortBudget { budget: &self.shared.transport.partial, port_used: &self.shared.counters.partial }
+    pub(super) fn partial_frame_budget(&self) -> PortBudget<'_> {
+        PortBudget {
+            budget: &self.shared.transport.partial_frame_budget,
+            port_used: &self.shared.counters.partial_frame_bytes,
+        }
     }
 
     /// Sets the source address from a PROXY header; later calls are ignored.
-    pub(super) fn set_proxied(&self, source: SocketAddr) {
-        let _ = self.shared.proxied.set(source);
+    pub(super) fn set_proxy_source(&self, source: SocketAddr) {
+        let _ = self.shared.proxy_source.set(source);
     }
 
     pub(super) fn has_requests_in_flight(&self) -> bool {
@@ -237,18 +240,18 @@ impl Connection {
 
     pub(super) fn begin_request(&self, bytes: usize) {
         self.shared.inflight.fetch_add(1, Ordering::SeqCst);
-        self.shared.transport.requests.acquire(bytes);
+        self.shared.transport.request_budget.acquire(bytes);
     }
 
     /// Ends a request and queues its response (`None` for oneway). Both happen under one lock, so a draining task
     /// always sees either the request in flight or its response.
     pub(super) fn end_request(&self, bytes: usize, response: Option<Outgoing>, is_throttled: bool, writer: Writer) {
-        self.shared.transport.requests.release(bytes);
+        self.shared.transport.request_budget.release(bytes);
         let mut outbox = self.outbox();
         let before = self.shared.inflight.fetch_sub(1, Ordering::SeqCst);
         assert!(before > 0, "a request ended that had not begun");
         if is_throttled {
-            outbox.throttle.end(response.as_ref().map(Outgoing::weight), &self.shared.transport.outbound);
+            outbox.throttle.end(response.as_ref().map(Outgoing::weight), &self.shared.transport.outbound_budget);
         }
         match response {
             Some(response) if !outbox.closed => {
@@ -298,7 +301,7 @@ impl Connection {
         let limits = transport.limits();
         let is_stalled = self.shared.activity.stalled.load(Ordering::Relaxed);
         outbox.unthrottled_bytes > limits.outbox_bytes
-            || (is_stalled && outbox.bytes > limits.outbox_pause_bytes && transport.outbound.is_exhausted())
+            || (is_stalled && outbox.bytes > limits.outbox_pause_bytes && transport.outbound_budget.is_exhausted())
     }
 
     /// Begins a store read for the peer if the throttle allows it without waiting. Returns whether it did.
@@ -328,7 +331,7 @@ impl Connection {
 
     fn read_limits(&self) -> ReadLimits<'_> {
         let transport = &self.shared.transport;
-        ReadLimits { per_peer: transport.limits().outbox_pause_bytes, shared: &transport.outbound }
+        ReadLimits { per_peer_bytes: transport.limits().outbox_pause_bytes, shared: &transport.outbound_budget }
     }
 
     /// Passes a response to its waiting call. Returns `false` if the call has already ended.
@@ -407,7 +410,7 @@ impl Connection {
                 ReadPermission::Granted => true,
                 ReadPermission::WaitForPeer => false,
                 ReadPermission::WaitForOthers => {
-                    self.shared.transport.outbound.register_waiter(self.id(), waker);
+                    self.shared.transport.outbound_budget.register_waiter(self.id(), waker);
                     // Bytes may have been released just before the waker was registered.
                     permission() == ReadPermission::Granted
                 }
@@ -421,7 +424,7 @@ impl Connection {
         self.release_written(&mut outbox, taken);
         outbox.parked = Some(ParkedTask { waker: waker.clone(), wake_on_commands: true, wake_on_capacity: true });
         if outbox.throttle.has_waiters() {
-            self.shared.transport.outbound.register_waiter(self.id(), waker);
+            self.shared.transport.outbound_budget.register_waiter(self.id(), waker);
         }
         self.collect_work(&mut outbox, take_commands)
     }
@@ -434,7 +437,7 @@ impl Connection {
         if written > 0 {
             outbox.bytes -= written;
             outbox.unthrottled_bytes = outbox.unthrottled_bytes.min(outbox.bytes);
-            self.shared.transport.outbound.release(written);
+            self.shared.transport.outbound_budget.release(written);
         }
     }
 
@@ -451,7 +454,7 @@ impl Connection {
             let commands = std::mem::take(&mut outbox.commands);
             (reason, calls, commands, std::mem::take(&mut outbox.bytes), outbox.socket.take())
         };
-        self.shared.transport.outbound.release(bytes);
+        self.shared.transport.outbound_budget.release(bytes);
         drop((commands, socket));
         for sender in calls.into_values() {
             // The caller may have just stopped waiting.

@@ -27,25 +27,25 @@ pub(crate) struct OutboundCharge {
 
 impl Connection {
     /// Returns a permit if one is available without waiting.
-    pub(crate) fn try_permit(&self) -> Option<ReadPermit> {
+    pub(crate) fn try_acquire_read_permit(&self) -> Option<ReadPermit> {
         self.try_begin_read().then(|| ReadPermit { connection: self.clone(), bytes_read: None })
     }
 
     /// Waits for a permit. Returns `None` if the peer has disconnected.
-    pub(crate) async fn permit(&self) -> Option<ReadPermit> {
+    pub(crate) async fn acquire_read_permit(&self) -> Option<ReadPermit> {
         self.begin_read().await.then(|| ReadPermit { connection: self.clone(), bytes_read: None })
     }
 
     /// Charges bytes that are already in memory to this peer. The charge always succeeds, even if it exceeds the
     /// limits.
     pub(crate) fn charge(&self, bytes: usize) -> OutboundCharge {
-        self.outbox().throttle.charge(bytes, &self.shared.transport.outbound);
+        self.outbox().throttle.charge(bytes, &self.shared.transport.outbound_budget);
         OutboundCharge { connection: self.clone(), bytes }
     }
 
     /// Ends a store read. `bytes_read` is the size of its response, if it has one.
     pub(in crate::remoting) fn end_read(&self, bytes_read: Option<usize>) {
-        self.outbox().throttle.end(bytes_read, &self.shared.transport.outbound);
+        self.outbox().throttle.end(bytes_read, &self.shared.transport.outbound_budget);
         self.wake_waiting_reads();
     }
 
@@ -65,10 +65,10 @@ impl ReadPermit {
 
     /// Returns whether `Limits::outbound_bytes` still has capacity for this read. Many permits are granted at once on a
     /// small estimate, so the reads that finish first may use up the capacity that was meant for the others.
-    pub(crate) fn is_still_covered(&self) -> bool {
+    pub(crate) fn has_outbound_capacity(&self) -> bool {
         let transport = &self.connection.shared.transport;
         let reserved = self.connection.outbox().throttle.reserved();
-        transport.outbound.used().saturating_sub(reserved) < transport.limits().outbound_bytes
+        transport.outbound_budget.used().saturating_sub(reserved) < transport.limits().outbound_bytes
     }
 
     /// Replaces the estimate by the bytes that were read.
@@ -87,7 +87,7 @@ impl Drop for ReadPermit {
 impl Drop for OutboundCharge {
     fn drop(&mut self) {
         let connection = &self.connection;
-        connection.outbox().throttle.refund(self.bytes, &connection.shared.transport.outbound);
+        connection.outbox().throttle.refund(self.bytes, &connection.shared.transport.outbound_budget);
         connection.wake_waiting_reads();
     }
 }

@@ -106,9 +106,9 @@ pub struct FrameSink {
     pub(super) sink: tcp::FrameSink,
     /// The log's epochs. No epoch is added during the lifetime of a link.
     epochs: Epochs,
-    confirmed: PhysicalOffset,
+    confirm_offset: PhysicalOffset,
     /// Where the last frame ended.
-    next: Option<PhysicalOffset>,
+    next_frame_offset: Option<PhysicalOffset>,
 }
 
 impl FrameSink {
@@ -118,21 +118,24 @@ impl FrameSink {
         let mut sink = tcp::FrameSink::new(writer, Dialect::Java);
         sink.put_with(|out| MasterFrame::Welcome { end: log.end, epochs: epochs_for_java(&log.epochs) }.encode(out));
         let confirmed = log.controller_mode.map(|controlled| controlled.confirmed).unwrap_or_default();
-        FrameSink { sink, epochs: Epochs::clone(&log.epochs), confirmed, next: None }
+        FrameSink { sink, epochs: Epochs::clone(&log.epochs), confirm_offset: confirmed, next_frame_offset: None }
     }
 
     /// Queues a frame. An update of the confirm offset is sent as a heartbeat.
     pub(super) fn put(&mut self, Frame { header, body }: Frame) {
-        self.confirmed = self.confirmed.max(header.confirms().unwrap_or_default());
-        let Some(at) = (if header.confirms().is_some() { self.next } else { Some(header.at) }) else { return };
-        let end = end_of(at, &body);
-        self.next = Some(end);
+        self.confirm_offset = self.confirm_offset.max(header.confirms().unwrap_or_default());
+        let Some(at) = (if header.confirms().is_some() { self.next_frame_offset } else { Some(header.at) }) else {
+            return;
+        };
+        let end = end_offset(at, &body);
+        self.next_frame_offset = Some(end);
         // A Java slave also records the epoch of a heartbeat, and never replaces it with another that has the same
         // start. So a new epoch is not announced before its first byte.
         let first = self.epochs.list().first().copied().filter(|first| first.start <= at);
         let epoch = self.epochs.newest_before(end).or(first).unwrap_or(Epoch { number: 0, start: PhysicalOffset(0) });
-        self.sink
-            .put_with(|out| MasterFrame::Transfer { at, epoch, confirmed: self.confirmed, bytes: body }.encode(out));
+        self.sink.put_with(|out| {
+            MasterFrame::Transfer { at, epoch, confirmed: self.confirm_offset, bytes: body }.encode(out)
+        });
     }
 }
 
@@ -165,7 +168,7 @@ impl FrameSource {
             return Err(FrameError::Greeting.into());
         };
         let at = at.max(PhysicalOffset(0));
-        self.confirmed = confirmed.min(end_of(at, &bytes));
+        self.confirmed = confirmed.min(end_offset(at, &bytes));
         Ok(Frame { header: TransferHeader { epoch: epoch.number.max(0), at, length: bytes.len() }, body: bytes })
     }
 }
@@ -188,6 +191,6 @@ impl ReportSink {
     }
 }
 
-fn end_of(at: PhysicalOffset, bytes: &[u8]) -> PhysicalOffset {
+fn end_offset(at: PhysicalOffset, bytes: &[u8]) -> PhysicalOffset {
     PhysicalOffset(at.0.saturating_add_unsigned(bytes.len() as u64))
 }

@@ -39,7 +39,11 @@ pub enum Listener {
 
 impl Listener {
     /// Returns an acceptor for the followers of `owner`. Each connection counts towards `connection_limit`.
-    pub(in crate::replication) fn accept(self, owner: &Arc<str>, connection_limit: &Arc<ConnectionLimit>) -> Acceptor {
+    pub(in crate::replication) fn into_acceptor(
+        self,
+        owner: &Arc<str>,
+        connection_limit: &Arc<ConnectionLimit>,
+    ) -> Acceptor {
         match self {
             Listener::Port(port) => Acceptor::new(port, owner, connection_limit),
             Listener::Forwarded(connections) => Acceptor::from_handoff(connections, owner, connection_limit),
@@ -154,7 +158,7 @@ pub struct FrameSink {
     writer: WriteHalf,
     dialect: Dialect,
     header: Vec<u8>,
-    header_sent: usize,
+    header_bytes_sent: usize,
     body: Bytes,
 }
 
@@ -162,11 +166,11 @@ impl FrameSink {
     /// Creates the sink for a connection whose handshake is complete.
     #[must_use]
     pub fn new(writer: WriteHalf, dialect: Dialect) -> FrameSink {
-        FrameSink { writer, dialect, header: Vec::new(), header_sent: 0, body: Bytes::new() }
+        FrameSink { writer, dialect, header: Vec::new(), header_bytes_sent: 0, body: Bytes::new() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.header_sent == self.header.len() && self.body.is_empty()
+        self.header_bytes_sent == self.header.len() && self.body.is_empty()
     }
 
     pub(super) fn put(&mut self, frame: Frame) {
@@ -181,19 +185,19 @@ impl FrameSink {
     pub(super) fn put_with(&mut self, encode: impl FnOnce(&mut Vec<u8>) -> Bytes) {
         assert!(self.is_idle(), "one frame at a time");
         self.header.clear();
-        self.header_sent = 0;
+        self.header_bytes_sent = 0;
         self.body = encode(&mut self.header);
     }
 
     pub(super) async fn flush(&mut self) -> Result<(), LinkError> {
         while !self.is_idle() {
-            let parts = [IoSlice::new(&self.header[self.header_sent..]), IoSlice::new(&self.body)];
+            let parts = [IoSlice::new(&self.header[self.header_bytes_sent..]), IoSlice::new(&self.body)];
             let written = self.writer.write_vectored(&parts).await?;
             if written == 0 {
                 return Err(LinkError::PeerClosed);
             }
-            let header_written = written.min(self.header.len() - self.header_sent);
-            self.header_sent += header_written;
+            let header_written = written.min(self.header.len() - self.header_bytes_sent);
+            self.header_bytes_sent += header_written;
             self.body.advance(written - header_written);
         }
         Ok(())

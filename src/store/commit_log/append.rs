@@ -101,7 +101,7 @@ pub(crate) struct Writer {
 /// Records for one file that are encoded but not yet written.
 struct PendingWrite {
     /// Index of the first of their results in `AppendOutcome::results`.
-    first_result: usize,
+    first_result_index: usize,
     /// The assigned queue offsets, which are released if the write fails.
     assignments: Vec<QueueAssignment>,
     digested: Vec<DigestedRecord>,
@@ -186,7 +186,7 @@ impl Writer {
             };
             let entry = with_lite_offsets.as_ref().map_or(entry, Entry::Messages);
             let admitted = admission.check(&self.shared, &entry, self.position(), || priority(index));
-            let size = match admitted.and_then(|()| self.check(&entry, body_max)) {
+            let size = match admitted.and_then(|()| self.validated_size(&entry, body_max)) {
                 Ok(size) => size,
                 Err(error) => {
                     outcome.results.push(Err(error));
@@ -220,8 +220,8 @@ impl Writer {
             let reason = failure.to_string();
             let reason =
                 if failure.is_disk_full() { AppendError::DiskFull(reason) } else { AppendError::Poisoned(reason) };
-            let refused = |result: &&mut Result<_, _>| matches!(result, Err(AppendError::Stopping));
-            outcome.results.iter_mut().filter(refused).for_each(|result| *result = Err(reason.clone()));
+            let is_unwritten = |result: &&mut Result<_, _>| matches!(result, Err(AppendError::Stopping));
+            outcome.results.iter_mut().filter(is_unwritten).for_each(|result| *result = Err(reason.clone()));
         }
         outcome
     }
@@ -239,7 +239,7 @@ impl Writer {
         self.shared.log.tail_cache.clear();
         self.buffer.reserve(bytes);
         PendingWrite {
-            first_result: 0,
+            first_result_index: 0,
             assignments: Vec::with_capacity(records),
             digested: Vec::with_capacity(records),
             has_zero_sector: false,
@@ -247,7 +247,7 @@ impl Writer {
     }
 
     /// Validates an entry and returns the total size of its records.
-    fn check(&self, entry: &Entry<'_>, body_max: usize) -> Result<usize, AppendError> {
+    fn validated_size(&self, entry: &Entry<'_>, body_max: usize) -> Result<usize, AppendError> {
         let mut size = 0;
         match entry {
             Entry::Messages(append) | Entry::Copies(append) => {
@@ -296,7 +296,7 @@ impl Writer {
 
     fn encode(&mut self, append: &Append, is_lite: bool, now: Millis, pending: &mut PendingWrite) -> Appended {
         let mut physical = SmallVec::with_capacity(append.messages.len());
-        let mut first = QueueOffset(0);
+        let mut first_queue_offset = QueueOffset(0);
         for message in &append.messages {
             let mut offset = QueueOffset(0);
             let position = self.position();
@@ -305,12 +305,12 @@ impl Writer {
                 let queue = self.shared.queues.get_or_create(&message.topic, message.queue, name);
                 offset = queue.assign();
                 pending.assignments.push(QueueAssignment { position, queue, offset });
-                if is_lite && let Some(queue) = lite::queue_for(&self.shared, message) {
+                if is_lite && let Some(queue) = lite::queue_for_message(&self.shared, message) {
                     pending.assignments.push(QueueAssignment { position, offset: queue.assign(), queue });
                 }
             }
             if physical.is_empty() {
-                first = offset;
+                first_queue_offset = offset;
             }
             self.encode_record((&message.as_record(), record::body_crc(&message.body)), offset, now, pending);
             if message.has_queue_offset()
@@ -320,7 +320,7 @@ impl Writer {
             }
             physical.push(position);
         }
-        Appended { queue_offset: first, physical, end: self.position(), store_time: now }
+        Appended { queue_offset: first_queue_offset, physical, end: self.position(), store_time: now }
     }
 
     fn encode_prepared(
@@ -390,12 +390,13 @@ impl Writer {
             }
             Err(error) => {
                 pending.assignments.drain(..).rev().for_each(|assignment| assignment.queue.unassign(assignment.offset));
-                let unwritten = outcome.results[pending.first_result..].iter_mut().filter(|result| result.is_ok());
+                let unwritten =
+                    outcome.results[pending.first_result_index..].iter_mut().filter(|result| result.is_ok());
                 unwritten.for_each(|result| *result = Err(AppendError::Stopping));
                 outcome.failure = Some(error);
             }
         }
-        pending.first_result = outcome.results.len();
+        pending.first_result_index = outcome.results.len();
     }
 
     /// Writes at the end of the log, and advances the end only if the whole write succeeds. With `rolls_file`, the end

@@ -41,9 +41,9 @@ pub(crate) struct FlushState {
     written: PhysicalOffset,
     flushed: PhysicalOffset,
     /// End of the range covered by the running fsync, if there is one.
-    running: Option<PhysicalOffset>,
-    last_started: Moment,
-    last_thorough: Moment,
+    running_sync_end: Option<PhysicalOffset>,
+    last_sync_started_at: Moment,
+    thorough_interval_start: Moment,
     /// Whether a caller has requested an immediate fsync of everything written.
     is_requested: bool,
     /// End of the newest record whose topic or properties are all zeros within a disk sector. After a power loss,
@@ -62,9 +62,9 @@ impl FlushState {
             policy,
             written: end,
             flushed: end,
-            running: None,
-            last_started: now,
-            last_thorough: now,
+            running_sync_end: None,
+            last_sync_started_at: now,
+            thorough_interval_start: now,
             is_requested: false,
             zero_sector_end: end,
             durable_saved: end,
@@ -137,7 +137,7 @@ impl FlushState {
 
     /// Moves the start of an empty log to `start`.
     pub(crate) fn begin_at(&mut self, start: PhysicalOffset) {
-        assert!(self.running.is_none() && self.flushed == self.written, "an empty log has nothing to fsync");
+        assert!(self.running_sync_end.is_none() && self.flushed == self.written, "an empty log has nothing to fsync");
         (self.written, self.flushed) = (start, start);
         // The leader has deleted everything before `start`, and only committed data is ever deleted.
         self.commit(start);
@@ -146,7 +146,7 @@ impl FlushState {
     /// Updates the state after the log was truncated to `end`.
     pub(crate) fn truncate(&mut self, end: PhysicalOffset) {
         assert!(
-            self.running.is_none() && end <= self.written,
+            self.running_sync_end.is_none() && end <= self.written,
             "truncation must stay within the log and not overlap an fsync"
         );
         assert!(self.committed() <= end, "committed data must not be truncated");
@@ -164,7 +164,7 @@ impl FlushState {
     }
 
     /// Returns the range to fsync, if an fsync is due.
-    pub(crate) fn due(&self, now: Moment) -> Option<(PhysicalOffset, PhysicalOffset)> {
+    pub(crate) fn due_range(&self, now: Moment) -> Option<(PhysicalOffset, PhysicalOffset)> {
         let at = self.deadline()?;
         (now >= at).then_some((self.flushed, self.written))
     }
@@ -173,26 +173,26 @@ impl FlushState {
     /// With fewer dirty pages than `flushCommitLogLeastPages`, the fsync waits for `flushCommitLogThoroughInterval`.
     pub(crate) fn deadline(&self) -> Option<Moment> {
         let dirty = self.written - self.flushed;
-        if self.running.is_some() || dirty == 0 {
+        if self.running_sync_end.is_some() || dirty == 0 {
             return None;
         }
         if self.is_requested || self.policy.disk == FlushDiskType::Sync || dirty >= DIRTY_BYTES_MAX {
             return Some(Moment(0));
         }
-        let thorough = self.last_thorough.plus(millis(self.policy.commit_log_thorough_interval));
+        let thorough = self.thorough_interval_start.plus(millis(self.policy.commit_log_thorough_interval));
         if dirty >= i64::from(self.policy.commit_log_least_pages) * PAGE_BYTES {
-            return Some(thorough.min(self.last_started.plus(millis(self.policy.commit_log_interval))));
+            return Some(thorough.min(self.last_sync_started_at.plus(millis(self.policy.commit_log_interval))));
         }
         Some(thorough)
     }
 
     /// Records the start of an fsync. Returns whether it must also save `upto` in the `durable` file.
     pub(crate) fn on_sync_started(&mut self, upto: PhysicalOffset, now: Moment) -> bool {
-        assert!(self.running.is_none(), "only one fsync runs at a time");
+        assert!(self.running_sync_end.is_none(), "only one fsync runs at a time");
         assert!(upto <= self.written, "an fsync covers only written bytes");
-        self.running = Some(upto);
-        self.last_started = now;
-        self.last_thorough = now;
+        self.running_sync_end = Some(upto);
+        self.last_sync_started_at = now;
+        self.thorough_interval_start = now;
         self.is_requested = false;
         let saves_durable = self.zero_sector_end > self.flushed || upto - self.durable_saved >= SAVE_INTERVAL_BYTES;
         if saves_durable {
@@ -203,7 +203,7 @@ impl FlushState {
 
     /// Records that the running fsync succeeded and returns the new flushed offset.
     pub(crate) fn on_synced(&mut self) -> PhysicalOffset {
-        let upto = self.running.take().unwrap_or(self.flushed);
+        let upto = self.running_sync_end.take().unwrap_or(self.flushed);
         assert!(self.flushed <= upto && upto <= self.written, "flushed <= written");
         self.flushed = upto;
         upto
@@ -211,11 +211,11 @@ impl FlushState {
 
     /// Records that the running fsync failed. The state of the data it covered is unknown.
     pub(crate) fn on_sync_failed(&mut self) {
-        self.running = None;
+        self.running_sync_end = None;
     }
 
-    pub(crate) fn is_running(&self) -> bool {
-        self.running.is_some()
+    pub(crate) fn is_sync_running(&self) -> bool {
+        self.running_sync_end.is_some()
     }
 }
 
@@ -241,7 +241,7 @@ mod tests {
 
     fn check(flush: &FlushState, now: i64, due: Option<(i64, i64)>) {
         let expected = due.map(|(from, to)| (PhysicalOffset(from), PhysicalOffset(to)));
-        assert_eq!(flush.due(Moment(now)), expected, "at {now}");
+        assert_eq!(flush.due_range(Moment(now)), expected, "at {now}");
     }
 
     #[test]

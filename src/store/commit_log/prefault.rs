@@ -28,7 +28,7 @@ pub(crate) struct Prefault {
 impl Prefault {
     /// Returns the range of the current file that a job should prefault now, if any, and marks that job as running.
     /// `end` is the end of the log.
-    pub(crate) fn next_range(
+    pub(crate) fn start_next_range(
         &mut self,
         now: Moment,
         end: PhysicalOffset,
@@ -61,7 +61,7 @@ mod tests {
         let mut prefault = Prefault::default();
         let mut due = |millis: i64, mib: i64| {
             prefault.finish();
-            let range = prefault.next_range(Moment(millis), PhysicalOffset(mib << 20), PhysicalOffset(128 << 20));
+            let range = prefault.start_next_range(Moment(millis), PhysicalOffset(mib << 20), PhysicalOffset(128 << 20));
             range.map(|range| range.start.0 >> 20..range.end.0 >> 20)
         };
         assert_eq!([due(0, 100), due(1_000, 104), due(1_005, 106)], [None, None, None]);

@@ -49,7 +49,7 @@ pub(crate) struct CommitLog {
     /// Position of the corrupt record that was logged last.
     last_reported_corrupt: AtomicI64,
     /// Base offset of the newest file created. The lock is held while a file is being created.
-    newest_created: Mutex<Option<i64>>,
+    newest_created_base: Mutex<Option<i64>>,
     /// The bytes of the most recent write.
     pub(crate) tail_cache: TailCache,
 }
@@ -68,7 +68,7 @@ impl CommitLog {
             written,
             truncations: AtomicU64::new(0),
             last_reported_corrupt,
-            newest_created: Mutex::default(),
+            newest_created_base: Mutex::default(),
             tail_cache,
         }
     }
@@ -140,31 +140,31 @@ impl CommitLog {
     /// writeback error only once, so a later fsync here could hide the error from the flush that acknowledges
     /// producers.
     pub(crate) fn create(&self, base: i64) -> Result<Arc<dyn File>, Error> {
-        let mut newest_created = self.newest_created.lock().unwrap_or_else(PoisonError::into_inner);
-        if *newest_created >= Some(base) {
+        let mut newest_created_base = self.newest_created_base.lock().unwrap_or_else(PoisonError::into_inner);
+        if *newest_created_base >= Some(base) {
             return self.open(base);
         }
         let len = u64::try_from(self.segment_bytes).unwrap_or(0);
         let path = self.path_of(base);
-        let file = self.files.get(FileId::Segment(base), &path, OpenMode::Create { len })?;
+        let file = self.files.get_or_open(FileId::Segment(base), &path, OpenMode::Create { len })?;
         file.sync().map_err(Error::io("sync", &path))?;
         self.files.sync_dir(&self.dir)?;
-        *newest_created = Some(base);
+        *newest_created_base = Some(base);
         Ok(file)
     }
 
     /// Opens the file that starts at `base`.
     pub(crate) fn open(&self, base: i64) -> Result<Arc<dyn File>, Error> {
-        self.files.get(FileId::Segment(base), &self.path_of(base), OpenMode::Existing)
+        self.files.get_or_open(FileId::Segment(base), &self.path_of(base), OpenMode::Existing)
     }
 
     /// Deletes the file that starts at `base` and fsyncs the directory, so that a power loss during several deletions
     /// cannot leave a gap. A missing file is not an error.
     pub(crate) fn remove(&self, base: i64) -> Result<(), Error> {
-        self.newest_created
+        self.newest_created_base
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .take_if(|newest_created| *newest_created == base);
+            .take_if(|newest_created_base| *newest_created_base == base);
         self.files.remove(FileId::Segment(base), &self.path_of(base))?;
         self.files.sync_dir(&self.dir)
     }

@@ -46,8 +46,8 @@ impl TailCache {
         if position.0 < self.start.load(Ordering::Relaxed) {
             return false;
         }
-        let written = self.last_write();
-        let (start, bytes) = &*written;
+        let last_write = self.last_write();
+        let (start, bytes) = &*last_write;
         let found = usize::try_from(position - *start).ok().and_then(|at| bytes.get(at..)?.get(..len));
         found.inspect(|found| to.extend_from_slice(found)).is_some()
     }

@@ -29,7 +29,7 @@ struct DeletionPoint {
     end: PhysicalOffset,
     /// Store time of the log's newest message at the deletion. `end` alone is not enough: if a Java broker or a crash
     /// has since shortened the log, messages written after the deletion can lie before `end`.
-    time: Millis,
+    newest_store_time: Millis,
 }
 
 /// The in-memory state of the `deletedTopics` file.
@@ -58,7 +58,7 @@ impl DeletedTopics {
     /// Records the deletion of a topic, which covers its messages before `end` that were stored no later than `time`.
     pub(crate) fn add(&self, topic: &str, end: PhysicalOffset, time: Millis) {
         let mut state = self.lock();
-        state.topics.insert(topic.to_owned(), DeletionPoint { end, time });
+        state.topics.insert(topic.to_owned(), DeletionPoint { end, newest_store_time: time });
         state.is_dirty = true;
         if state.topics.len() > TOPICS_MAX {
             let oldest = state.topics.iter().min_by_key(|(_, deleted)| deleted.end).map(|(topic, _)| topic.clone());
@@ -69,7 +69,7 @@ impl DeletedTopics {
     /// Returns whether the topic's message with this position and store time was deleted with the topic.
     pub(crate) fn covers(&self, topic: &str, position: PhysicalOffset, store_time: Millis) -> bool {
         let deleted = self.lock().topics.get(topic).copied();
-        deleted.is_some_and(|deleted| position < deleted.end && store_time <= deleted.time)
+        deleted.is_some_and(|deleted| position < deleted.end && store_time <= deleted.newest_store_time)
     }
 
     /// Returns the topics that were deleted when the log ended at or after `position`.
@@ -115,7 +115,7 @@ impl State {
     fn to_text(&self) -> String {
         let mut topics: Vec<_> = self.topics.iter().collect();
         topics.sort_by_key(|(topic, _)| *topic);
-        topics.iter().fold(String::new(), |mut text, (topic, DeletionPoint { end, time })| {
+        topics.iter().fold(String::new(), |mut text, (topic, DeletionPoint { end, newest_store_time: time })| {
             let _infallible = writeln!(text, "{end} {time} {topic}");
             text
         })
@@ -127,7 +127,7 @@ fn parse(line: &str) -> Option<(String, DeletionPoint)> {
     let mut fields = line.splitn(3, ' ');
     let (end, time) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
     let topic = fields.next().filter(|topic| layout::check_topic(topic).is_ok())?;
-    Some((topic.to_owned(), DeletionPoint { end: PhysicalOffset(end), time: Millis(time) }))
+    Some((topic.to_owned(), DeletionPoint { end: PhysicalOffset(end), newest_store_time: Millis(time) }))
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ impl QueueEndsFile {
 
     /// Schedules a save if, in one of `queues`, all messages have expired and the max offset differs from the reported
     /// one.
-    pub(crate) fn check_expired(&self, queues: &[Arc<Queue>]) {
+    pub(crate) fn mark_expired_for_save(&self, queues: &[Arc<Queue>]) {
         if queues.iter().any(|queue| queue.has_unreported_end()) {
             self.is_used.store(true, Ordering::Release);
             *self.has_unsaved_expired.lock().unwrap_or_else(PoisonError::into_inner) = true;
@@ -191,13 +191,13 @@ impl Store {
     }
 
     /// Takes the pending save of the reported ends, if there is one, and returns it as work for a job.
-    pub(in crate::store) fn save_ends_work(&mut self) -> Option<Work> {
+    pub(in crate::store) fn take_save_ends_work(&mut self) -> Option<Work> {
         self.maintenance.ends_to_save.take().map(|position| Work::SaveQueueEnds { position })
     }
 
     /// Handles the result of saving the reported ends. After a failure they are requested again.
     pub(crate) fn on_ends_saved(&mut self, result: Result<PhysicalOffset, Error>) {
-        self.maintenance.running = false;
+        self.maintenance.is_job_running = false;
         match result {
             // A newer report arrived during the save.
             Ok(_) if self.maintenance.ends_to_save.is_some() => {}

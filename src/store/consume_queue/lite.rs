@@ -63,7 +63,7 @@ pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<App
 }
 
 /// Returns the lite queue of a message that has been through [`with_queue_offsets`], creating the queue if needed.
-pub(crate) fn queue_for(shared: &Shared, message: &NewMessage) -> Option<Arc<Queue>> {
+pub(crate) fn queue_for_message(shared: &Shared, message: &NewMessage) -> Option<Arc<Queue>> {
     queue_and_offset(&message.topic, &message.properties).map(|(name, _)| queue(shared, name))
 }
 

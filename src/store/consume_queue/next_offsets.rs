@@ -41,9 +41,9 @@ impl NextOffsets {
     /// replaces it.
     pub(crate) fn apply(&self, shared: &Shared, dispatched: PhysicalOffset) {
         shared.queues.all().iter().for_each(|queue| queue.assign_from_end());
-        for (queue, next, last) in &self.queues {
-            if queue.is_deleted() && *last >= dispatched {
-                shared.queues.successor(queue).assign_from(*next);
+        for (queue, next, last_position) in &self.queues {
+            if queue.is_deleted() && *last_position >= dispatched {
+                shared.queues.get_or_create_replacement(queue).assign_from(*next);
             } else {
                 queue.assign_from(*next);
             }
@@ -75,10 +75,10 @@ pub(crate) fn scan_next_offsets(
                 queues.insert(queue.serial, (queue, QueueOffset(0), record.physical_offset));
             }
         }
-        if deleted.get(record.topic).is_some_and(|written| record.physical_offset < *written) {
+        if deleted.get(record.topic).is_some_and(|deleted_at| record.physical_offset < *deleted_at) {
             return ControlFlow::Continue(());
         }
-        if let Some(queue) = dispatcher::queue_of(shared, record) {
+        if let Some(queue) = dispatcher::get_or_create_queue(shared, record) {
             queues.insert(queue.serial, (queue, record.queue_offset + 1, record.physical_offset));
             if let Some((name, offset)) = lite::record_queue_and_offset(record) {
                 let queue = lite::queue(shared, name);

@@ -102,7 +102,7 @@ struct State {
     file_end: i64,
     tail: Tail,
     /// Queue offset at which the oldest file starts, or `None` if there is no file yet.
-    first_file: Option<i64>,
+    first_file_start: Option<i64>,
     /// The offset for the next message that is appended to the log, at or above `max`.
     next_offset: i64,
     /// Whether `assign_from` set `next_offset` by counting records that are in the log but may not be dispatched yet.
@@ -127,7 +127,7 @@ struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LoadedQueue {
     /// Queue offset at which the oldest file starts.
-    pub(crate) first_file: Option<i64>,
+    pub(crate) first_file_start: Option<i64>,
     /// Queue offset after the last valid entry.
     pub(crate) end: i64,
     /// Queue offset of the first entry whose record is still in the log.
@@ -212,7 +212,7 @@ pub(crate) struct PushResult {
 impl Queue {
     /// A queue without messages.
     pub(crate) fn new(topic: Arc<str>, id: QueueId, serial: u64) -> Queue {
-        Self::loaded(topic, id, serial, LoadedQueue { first_file: None, end: 0, min: 0, min_physical: i64::MAX })
+        Self::loaded(topic, id, serial, LoadedQueue { first_file_start: None, end: 0, min: 0, min_physical: i64::MAX })
     }
 
     /// A queue as recovery found it.
@@ -223,7 +223,7 @@ impl Queue {
             min_physical: on_disk.min_physical,
             file_end: on_disk.end,
             tail: Tail::default(),
-            first_file: on_disk.first_file,
+            first_file_start: on_disk.first_file_start,
             next_offset: on_disk.end,
             has_counted_offsets: false,
             reported_end: 0,
@@ -310,7 +310,7 @@ impl Queue {
             OffsetSource::Inherited => state.next_offset = state.max(),
         }
         let tail_growth = state.tail.len().cast_signed() - before.cast_signed();
-        PushResult { outcome, lists: state.mark_listed(), tail_growth }
+        PushResult { outcome, lists: state.mark_for_write_lists(), tail_growth }
     }
 
     /// Starts assigning at `offset`. The former master's records below it are in the log, but not all are dispatched.
@@ -333,7 +333,7 @@ impl Queue {
     /// Returns the reported max offset, as long as the queue has no file of its own.
     pub(super) fn reported_end(&self) -> Option<i64> {
         let state = self.lock();
-        (state.reported_end > 0 && state.first_file.is_none()).then_some(state.reported_end)
+        (state.reported_end > 0 && state.first_file_start.is_none()).then_some(state.reported_end)
     }
 
     /// Returns the max offset if all of the queue's messages have expired.
@@ -370,7 +370,7 @@ impl Queue {
 
     /// Returns the max offset, which is the number of messages that the queue has ever held, including expired ones.
     /// Returns 0 if the queue has no local data.
-    pub(crate) fn message_count(&self) -> i64 {
+    pub(crate) fn local_max_offset(&self) -> i64 {
         let state = self.lock();
         if state.has_no_data() { 0 } else { state.max() }
     }
@@ -392,7 +392,7 @@ impl Queue {
     /// Returns whether the file that starts at queue offset `file_start` holds entries of this queue.
     pub(crate) fn uses_file(&self, file_start: i64) -> bool {
         let state = self.lock();
-        state.first_file.is_some_and(|first| first <= file_start) && file_start < state.file_end
+        state.first_file_start.is_some_and(|first| first <= file_start) && file_start < state.file_end
     }
 
     /// Records that the queue was taken off a write list but not written. Returns the lists to which the caller must
@@ -403,7 +403,7 @@ impl Queue {
             TailSelection::All => state.is_dirty = false,
             TailSelection::Long => state.is_long = false,
         }
-        state.mark_listed()
+        state.mark_for_write_lists()
     }
 
     /// Returns the tail's entries for writing, if there are enough for `selection`. Marks the queue as taken off that
@@ -428,7 +428,7 @@ impl Queue {
             queue: Arc::clone(self),
             from: state.file_end,
             bytes: state.tail.as_bytes().to_vec(),
-            is_first_write: state.first_file.is_none(),
+            is_first_write: state.first_file_start.is_none(),
             truncations: state.truncations,
         })
     }
@@ -444,7 +444,7 @@ impl Queue {
         assert!(units <= state.tail.len(), "only entries of the tail are written");
         state.tail.remove_first(units);
         state.file_end += i64::try_from(units).unwrap_or(0);
-        state.first_file.get_or_insert(file_base);
+        state.first_file_start.get_or_insert(file_base);
         units
     }
 
@@ -474,7 +474,7 @@ impl Queue {
         let in_files = usize::try_from(state.file_end - from).unwrap_or(0).min(count);
         let skip = usize::try_from(from - state.file_end).unwrap_or(0);
         let tail = state.tail.units(skip, count - in_files);
-        let valid = from >= state.first_file.unwrap_or(state.file_end);
+        let valid = from >= state.first_file_start.unwrap_or(state.file_end);
         let (in_files, tail) = if valid { (in_files, tail) } else { (0, Vec::new()) };
         UnitLocations { in_files, tail, truncations: state.truncations }
     }
@@ -507,16 +507,16 @@ impl Queue {
         self.lock().file_end
     }
 
-    pub(crate) fn first_file(&self) -> Option<i64> {
-        self.lock().first_file
+    pub(crate) fn first_file_start(&self) -> Option<i64> {
+        self.lock().first_file_start
     }
 
     /// Sets the oldest file before retention deletes the earlier ones. Returns `false` and does nothing if the
     /// truncation count is no longer `truncations`.
-    pub(super) fn set_first_file(&self, file_start: i64, truncations: u32) -> bool {
+    pub(super) fn set_first_file_start(&self, file_start: i64, truncations: u32) -> bool {
         let mut state = self.lock();
         if state.truncations == truncations {
-            state.first_file = Some(file_start);
+            state.first_file_start = Some(file_start);
         }
         state.truncations == truncations
     }
@@ -535,7 +535,7 @@ pub(crate) struct UnitLocations {
 }
 
 impl State {
-    fn mark_listed(&mut self) -> WriteLists {
+    fn mark_for_write_lists(&mut self) -> WriteLists {
         let dirty = !self.tail.is_empty() && !std::mem::replace(&mut self.is_dirty, true);
         let long = self.tail.len() >= TAIL_UNITS_LONG && !std::mem::replace(&mut self.is_long, true);
         WriteLists { dirty, long }
@@ -543,7 +543,7 @@ impl State {
 
     /// Returns whether the queue has neither a file nor an entry in memory.
     fn has_no_data(&self) -> bool {
-        self.first_file.is_none() && self.tail.is_empty()
+        self.first_file_start.is_none() && self.tail.is_empty()
     }
 
     fn max(&self) -> i64 {
@@ -561,7 +561,7 @@ impl State {
         }
         if offset > expected && self.min == expected {
             // An empty queue may continue at any later offset, since the messages before it were deleted.
-            let had_units = self.first_file.is_some() || !self.tail.is_empty();
+            let had_units = self.first_file_start.is_some() || !self.tail.is_empty();
             self.restart(offset);
             return if had_units { PushOutcome::Restarted } else { PushOutcome::Appended };
         }
@@ -588,7 +588,7 @@ impl State {
         self.tail.clear();
         self.min = offset;
         self.file_end = offset;
-        self.first_file = None;
+        self.first_file_start = None;
         self.truncations = self.truncations.wrapping_add(1);
     }
 
@@ -598,8 +598,8 @@ impl State {
         self.tail.truncate(keep);
         self.file_end = self.file_end.min(offset);
         self.min = self.min.min(offset);
-        if self.first_file.is_some_and(|first| first > offset) {
-            self.first_file = None;
+        if self.first_file_start.is_some_and(|first| first > offset) {
+            self.first_file_start = None;
         }
         self.truncations = self.truncations.wrapping_add(1);
     }

@@ -74,7 +74,7 @@ pub(crate) struct QueueTable {
     pub(crate) files: Arc<OpenFiles>,
     pub(crate) dir: PathBuf,
     /// Number of entries per file.
-    pub(crate) file_units: i64,
+    pub(crate) units_per_file: i64,
     pub(crate) next_serial: AtomicU64,
     pub(crate) table: RwLock<HashMap<Arc<str>, TopicQueues>>,
     /// Queues with entries in memory. May also contain queues that have been written since they were added.
@@ -90,21 +90,21 @@ pub(crate) struct QueueTable {
     pub(crate) ends_file: QueueEndsFile,
     /// Number of lite topics in the table.
     pub(super) lite_count: AtomicUsize,
-    removals: AtomicU64,
+    removal_count: AtomicU64,
 }
 
 impl QueueTable {
     pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, file_bytes: u64, ends_file: QueueEndsFile) -> QueueTable {
-        let file_units = i64::try_from(file_bytes / UNIT_BYTES as u64).unwrap_or(i64::MAX).max(1);
+        let units_per_file = i64::try_from(file_bytes / UNIT_BYTES as u64).unwrap_or(i64::MAX).max(1);
         let serial = AtomicU64::new(0);
         let (table, dirty, long, pending_deletion) =
             (RwLock::default(), Mutex::default(), Mutex::default(), Mutex::default());
         QueueTable {
             files,
             dir,
-            file_units,
+            units_per_file,
             next_serial: serial,
-            removals: AtomicU64::new(0),
+            removal_count: AtomicU64::new(0),
             table,
             dirty,
             long,
@@ -165,7 +165,7 @@ impl QueueTable {
         self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned());
         let removed = self.table.write().unwrap_or_else(PoisonError::into_inner).remove(topic);
         self.ends_file.mark_dirty();
-        self.removals.fetch_add(1, Ordering::Relaxed);
+        self.removal_count.fetch_add(1, Ordering::Relaxed);
         self.lite_count.fetch_sub(usize::from(removed.is_some() && lite::split(topic).is_some()), Ordering::Relaxed);
         let lite_queues = if lite::split(topic).is_none() { self.lite_queue_names(Some(topic)) } else { Vec::new() };
         removed
@@ -186,7 +186,7 @@ impl QueueTable {
         let mut units = 0;
         for old in self.remove(topic) {
             if let Some(next) = old.next_offset_if_ahead(offset_source) {
-                self.successor(&old).assign_from(next);
+                self.get_or_create_replacement(&old).assign_from(next);
             }
             units += old.delete();
         }
@@ -194,7 +194,7 @@ impl QueueTable {
     }
 
     /// Returns the queue that replaces a removed one, creating it if needed.
-    pub(super) fn successor(&self, removed: &Queue) -> Arc<Queue> {
+    pub(super) fn get_or_create_replacement(&self, removed: &Queue) -> Arc<Queue> {
         self.get_or_create(&removed.topic, removed.id, || Arc::clone(&removed.topic))
     }
 
@@ -280,15 +280,15 @@ impl QueueTable {
     }
 
     /// How many topics were removed since the store was opened.
-    pub(crate) fn removals(&self) -> u64 {
-        self.removals.load(Ordering::Relaxed)
+    pub(crate) fn removal_count(&self) -> u64 {
+        self.removal_count.load(Ordering::Relaxed)
     }
 
     /// Returns the sum of `Queue::local_max_offset` over all queues, which is the number of messages that they have
     /// ever held.
-    pub(crate) fn message_count(&self) -> i64 {
+    pub(crate) fn max_offset_sum(&self) -> i64 {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
-        table.values().flat_map(TopicQueues::iter).map(|queue| queue.message_count()).sum()
+        table.values().flat_map(TopicQueues::iter).map(|queue| queue.local_max_offset()).sum()
     }
 
     /// Returns the number of unexpired messages in the topics that `includes_topic` selects.
@@ -320,16 +320,16 @@ impl QueueTable {
     }
 
     /// Returns the first queue offset of the file that contains `queue_offset`.
-    pub(super) fn file_start(&self, unit: i64) -> i64 {
-        unit - unit.rem_euclid(self.file_units)
+    pub(super) fn file_start(&self, queue_offset: i64) -> i64 {
+        queue_offset - queue_offset.rem_euclid(self.units_per_file)
     }
 
-    pub(crate) fn path_of(&self, queue: &Queue, file: i64) -> PathBuf {
-        self.queue_dir(queue).join(layout::offset_name(file * UNIT_BYTES as i64))
+    pub(crate) fn path_of(&self, queue: &Queue, file_start: i64) -> PathBuf {
+        self.queue_dir(queue).join(layout::offset_name(file_start * UNIT_BYTES as i64))
     }
 
     pub(crate) fn file_bytes(&self) -> u64 {
-        self.file_units.unsigned_abs() * UNIT_BYTES as u64
+        self.units_per_file.unsigned_abs() * UNIT_BYTES as u64
     }
 
     /// Reads up to `count` entries starting at `from`. Returns fewer at the end of the queue, and none if `from` is
@@ -344,14 +344,16 @@ impl QueueTable {
         let locations = queue.locate_units(from, count);
         let mut units = Vec::with_capacity(locations.in_files + locations.tail.len());
         while units.len() < locations.in_files {
-            let at = from + i64::try_from(units.len()).unwrap_or(0);
-            let file = self.file_start(at);
-            let in_file = usize::try_from(file + self.file_units - at).unwrap_or(0);
-            let wanted = (locations.in_files - units.len()).min(in_file);
-            match self.read_file(queue, file, at - file, wanted, read_mode) {
+            let queue_offset = from + i64::try_from(units.len()).unwrap_or(0);
+            let file_start = self.file_start(queue_offset);
+            let units_left_in_file = usize::try_from(file_start + self.units_per_file - queue_offset).unwrap_or(0);
+            let wanted = (locations.in_files - units.len()).min(units_left_in_file);
+            match self.read_file(queue, file_start, queue_offset - file_start, wanted, read_mode) {
                 Ok(more) => units.extend(more),
                 // Retention deleted the file after `locate_units`.
-                Err(ReadError::Failed(_)) if queue.first_file().is_some_and(|first| first > file) => return Ok(vec![]),
+                Err(ReadError::Failed(_)) if queue.first_file_start().is_some_and(|first| first > file_start) => {
+                    return Ok(vec![]);
+                }
                 Err(ReadError::Failed(_)) if queue.truncations() != locations.truncations => return Ok(vec![]),
                 Err(error) => return Err(error),
             }
@@ -367,19 +369,21 @@ impl QueueTable {
     pub(super) fn read_file(
         &self,
         queue: &Queue,
-        file: i64,
-        at: i64,
+        file_start: i64,
+        index_in_file: i64,
         count: usize,
         read_mode: ReadMode,
     ) -> Result<Vec<Unit>, ReadError> {
-        let id = FileId::Queue(queue.serial, file);
+        let id = FileId::Queue(queue.serial, file_start);
         let handle = match (self.files.cached(id), read_mode) {
             (Some(handle), _) => handle,
             (None, ReadMode::CacheOnly) => return Err(ReadError::WouldBlock),
-            (None, ReadMode::Blocking) => self.files.get(id, &self.path_of(queue, file), OpenMode::Existing)?,
+            (None, ReadMode::Blocking) => {
+                self.files.get_or_open(id, &self.path_of(queue, file_start), OpenMode::Existing)?
+            }
         };
         let mut bytes = vec![0; count * UNIT_BYTES];
-        let file_offset = at.unsigned_abs() * UNIT_BYTES as u64;
+        let file_offset = index_in_file.unsigned_abs() * UNIT_BYTES as u64;
         let read = match read_mode {
             ReadMode::Blocking => handle.read_exact_at(file_offset, &mut bytes).map(|()| true),
             ReadMode::CacheOnly => handle.try_read_exact_at(file_offset, &mut bytes),
@@ -387,45 +391,45 @@ impl QueueTable {
         match read {
             Ok(true) => Ok(bytes.as_chunks::<UNIT_BYTES>().0.iter().map(Unit::from_bytes).collect()),
             Ok(false) => Err(ReadError::WouldBlock),
-            Err(error) => Err(Error::io("read", &self.path_of(queue, file))(error).into()),
+            Err(error) => Err(Error::io("read", &self.path_of(queue, file_start))(error).into()),
         }
     }
 
     /// Writes entries to the queue's files and returns those files for a later fsync.
     pub(crate) fn write(&self, disk: &dyn Disk, write: &QueueWrite) -> Result<Vec<WrittenFile>, Error> {
         let mut written_files = Vec::new();
-        let mut at = write.from;
+        let mut queue_offset = write.from;
         let mut rest = write.bytes.as_slice();
         if write.is_first_write {
             let dir = self.queue_dir(&write.queue);
             disk.create_dir(&dir).map_err(Error::io("create", &dir))?;
         }
         while !rest.is_empty() {
-            let file = self.file_start(at);
-            let in_file = usize::try_from(file + self.file_units - at).unwrap_or(0);
-            let (current, remaining) = rest.split_at(rest.len().min(in_file * UNIT_BYTES));
-            let path = self.path_of(&write.queue, file);
+            let file_start = self.file_start(queue_offset);
+            let units_left_in_file = usize::try_from(file_start + self.units_per_file - queue_offset).unwrap_or(0);
+            let (current, remaining) = rest.split_at(rest.len().min(units_left_in_file * UNIT_BYTES));
+            let path = self.path_of(&write.queue, file_start);
             let mode = OpenMode::Create { len: self.file_bytes() };
-            let handle = self.files.get(FileId::Queue(write.queue.serial, file), &path, mode)?;
-            let blanks = if write.is_first_write && at == write.from { at - file } else { 0 };
+            let handle = self.files.get_or_open(FileId::Queue(write.queue.serial, file_start), &path, mode)?;
+            let blanks = if write.is_first_write && queue_offset == write.from { queue_offset - file_start } else { 0 };
             let mut bytes = Unit::BLANK.to_bytes().repeat(usize::try_from(blanks).unwrap_or(0));
             bytes.extend_from_slice(current);
-            let file_offset = (at - blanks - file).unsigned_abs() * UNIT_BYTES as u64;
+            let file_offset = (queue_offset - blanks - file_start).unsigned_abs() * UNIT_BYTES as u64;
             handle.write_all_at(file_offset, &bytes).map_err(Error::io("write", &path))?;
             // A file with only blank entries may be left from an earlier run that ended before it fsynced the
             // directory.
-            let is_new = at - blanks == file || at == write.queue.range().min.0;
-            written_files.push(WrittenFile { first_unit: file, is_new });
-            at += i64::try_from(current.len() / UNIT_BYTES).unwrap_or(0);
+            let is_new = queue_offset - blanks == file_start || queue_offset == write.queue.range().min.0;
+            written_files.push(WrittenFile { first_unit: file_start, is_new });
+            queue_offset += i64::try_from(current.len() / UNIT_BYTES).unwrap_or(0);
             rest = remaining;
         }
         Ok(written_files)
     }
 
     /// Fsyncs one queue file.
-    pub(crate) fn sync(&self, queue: &Queue, file: i64) -> Result<(), Error> {
-        let path = self.path_of(queue, file);
-        let handle = self.files.get(FileId::Queue(queue.serial, file), &path, OpenMode::Existing)?;
+    pub(crate) fn sync(&self, queue: &Queue, file_start: i64) -> Result<(), Error> {
+        let path = self.path_of(queue, file_start);
+        let handle = self.files.get_or_open(FileId::Queue(queue.serial, file_start), &path, OpenMode::Existing)?;
         handle.sync().map_err(Error::io("sync", &path))
     }
 
@@ -473,23 +477,23 @@ impl QueueTable {
     pub(crate) fn delete_expired(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
         let truncations = queue.truncations();
         let min = queue.range().min.0;
-        let Some(first_file) = queue.first_file() else { return Ok(()) };
+        let Some(first_file) = queue.first_file_start() else { return Ok(()) };
         let newest = self.file_start((queue.file_end() - 1).max(0));
-        let mut file = first_file;
-        while file + self.file_units <= min && file < newest {
-            let path = self.path_of(queue, file);
-            if !queue.set_first_file(file + self.file_units, truncations) {
+        let mut file_start = first_file;
+        while file_start + self.units_per_file <= min && file_start < newest {
+            let path = self.path_of(queue, file_start);
+            if !queue.set_first_file_start(file_start + self.units_per_file, truncations) {
                 break;
             }
-            self.files.close(|id| id == FileId::Queue(queue.serial, file));
+            self.files.close(|id| id == FileId::Queue(queue.serial, file_start));
             disk.remove(&path).map_err(Error::io("delete", &path))?;
-            file += self.file_units;
+            file_start += self.units_per_file;
         }
         Ok(())
     }
 
-    fn read_one(&self, queue: &Queue, unit: i64) -> Result<Option<Unit>, Error> {
-        match self.read(queue, unit, 1, ReadMode::Blocking) {
+    fn read_one(&self, queue: &Queue, queue_offset: i64) -> Result<Option<Unit>, Error> {
+        match self.read(queue, queue_offset, 1, ReadMode::Blocking) {
             Ok(units) => Ok(units.first().copied()),
             Err(ReadError::Failed(error)) => Err(error),
             Err(ReadError::WouldBlock) => Ok(None),

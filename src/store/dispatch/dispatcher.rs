@@ -86,7 +86,7 @@ pub(crate) fn has_queue_offset(record: &RecordView<'_>) -> bool {
 }
 
 /// Returns the record's queue, creating it if needed, or `None` if the record has no queue offset.
-pub(crate) fn queue_of(shared: &Shared, record: &RecordView<'_>) -> Option<Arc<Queue>> {
+pub(crate) fn get_or_create_queue(shared: &Shared, record: &RecordView<'_>) -> Option<Arc<Queue>> {
     has_queue_offset(record).then(|| shared.queues.get_or_create(record.topic, record.queue_id, || record.topic.into()))
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn remove_deleted_queues(
 }
 
 /// Adds a record to its queue and to the index. `offset_source` says who assigned the record's queue offset.
-/// `known_queue` saves the lookup if the queue was noted at append time.
+/// `take_known_queue` saves the lookup if the queue was noted at append time.
 pub(crate) fn dispatch(
     shared: &Shared,
     record: &RecordView<'_>,
@@ -130,7 +130,7 @@ pub(crate) fn dispatch(
     }
     let props = DispatchProperties::parse(record.properties);
     let known_queue = known_queue.filter(|queue| !queue.is_deleted());
-    let dispatched = match known_queue.or_else(|| queue_of(shared, record)) {
+    let dispatched = match known_queue.or_else(|| get_or_create_queue(shared, record)) {
         Some(queue) => {
             let enqueued = enqueue(shared, (&queue, record.queue_offset), record, &props, offset_source)?;
             Dispatched::Readable(Enqueued { lite: enqueue_lite(shared, record, &props, offset_source), ..enqueued })

@@ -107,7 +107,7 @@ impl ReputOutput<'_> {
 
     /// Handles a dispatched record that changes metadata: collects it if it is a DLedger metadata change, and removes
     /// the queues that it deletes.
-    fn collect_metadata_changes(
+    fn handle_metadata_changes(
         &mut self,
         shared: &Shared,
         record: &RecordView<'_>,
@@ -163,7 +163,7 @@ impl Reput {
         self.chunks = VecDeque::new();
         self.chunk_bytes = 0;
         self.dispatched = self.dispatched.min(end);
-        self.deleted_topics.values_mut().for_each(|written| *written = end.min(*written));
+        self.deleted_topics.values_mut().for_each(|deleted_at| *deleted_at = end.min(*deleted_at));
     }
 
     /// Returns the deleted topics, each with the position before which its records get no queue entry.
@@ -180,9 +180,9 @@ impl Reput {
     }
 
     /// Excludes the topic's records before `written` from dispatch.
-    pub(crate) fn mark_topic_deleted(&mut self, topic: &str, written: PhysicalOffset) {
-        if self.dispatched < written {
-            self.deleted_topics.insert(topic.to_owned(), written);
+    pub(crate) fn mark_topic_deleted(&mut self, topic: &str, deleted_at: PhysicalOffset) {
+        if self.dispatched < deleted_at {
+            self.deleted_topics.insert(topic.to_owned(), deleted_at);
         }
     }
 
@@ -207,21 +207,21 @@ impl Reput {
                 records_left -= 1;
                 continue;
             }
-            let Some(bytes) = self.bytes_at_dispatched() else { break };
+            let Some(bytes) = self.next_bytes_or_request_read_back() else { break };
             let position = self.dispatched;
             match record::parse_at(&bytes, position, BodyCrc::Trust) {
                 // The buffered chunks may extend beyond the confirmed offset.
                 RecordParseResult::Record(record) if !fits(position, record.bytes.len(), confirmed) => break,
                 RecordParseResult::Record(record) => {
                     if !self.is_deleted(record.topic) {
-                        let queue = self.known_queue(position);
+                        let queue = self.take_known_queue(position);
                         let dispatched = dispatcher::dispatch(shared, &record, origin.source_at(position), queue);
                         output.add(dispatched.map_err(ReputError::Gap)?);
                     }
                     if record.topic == topic_name::TOPIC_TOMBSTONES {
                         shared.tombstones.add(&record, shared.log.start());
                     }
-                    output.collect_metadata_changes(shared, &record, &bytes, origin.source_at(position));
+                    output.handle_metadata_changes(shared, &record, &bytes, origin.source_at(position));
                     self.advance_past_record(i64::try_from(record.bytes.len()).unwrap_or(0), record.store_timestamp);
                     records_left -= 1;
                 }
@@ -251,7 +251,7 @@ impl Reput {
             // Keep the memory of an idle store small.
             self.chunks.shrink_to(IDLE_CHUNK_CAPACITY);
         }
-        self.deleted_topics.retain(|_, written| self.dispatched < *written);
+        self.deleted_topics.retain(|_, deleted_at| self.dispatched < *deleted_at);
         Ok(())
     }
 
@@ -285,11 +285,11 @@ impl Reput {
 
     fn is_deleted(&self, topic: &str) -> bool {
         !self.deleted_topics.is_empty()
-            && self.deleted_topics.get(topic).is_some_and(|written| self.dispatched < *written)
+            && self.deleted_topics.get(topic).is_some_and(|deleted_at| self.dispatched < *deleted_at)
     }
 
     /// Returns the buffered bytes from `dispatched` on, or requests a read-back if there are none.
-    fn bytes_at_dispatched(&mut self) -> Option<Bytes> {
+    fn next_bytes_or_request_read_back(&mut self) -> Option<Bytes> {
         loop {
             let Some(first) = self.chunks.front() else {
                 self.request_read_back(READ_BACK_BYTES);
@@ -308,7 +308,7 @@ impl Reput {
     }
 
     /// Returns the queue of the record at `position`, if it was noted at append time.
-    fn known_queue(&mut self, position: PhysicalOffset) -> Option<Arc<Queue>> {
+    fn take_known_queue(&mut self, position: PhysicalOffset) -> Option<Arc<Queue>> {
         let assignments = &mut self.chunks.front_mut()?.assignments;
         while assignments.front()?.position < position {
             assignments.pop_front();
@@ -346,7 +346,7 @@ impl Reput {
         }
     }
 
-    pub(crate) fn is_reading(&self) -> bool {
+    pub(crate) fn is_reading_back(&self) -> bool {
         self.read_back == ReadBack::Running
     }
 }

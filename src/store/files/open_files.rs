@@ -70,7 +70,7 @@ impl OpenFiles {
     }
 
     /// Returns the file, opening it if needed.
-    pub(crate) fn get(&self, id: FileId, path: &Path, mode: OpenMode) -> Result<Arc<dyn File>, Error> {
+    pub(crate) fn get_or_open(&self, id: FileId, path: &Path, mode: OpenMode) -> Result<Arc<dyn File>, Error> {
         if let Some(file) = self.cached(id) {
             return Ok(file);
         }
@@ -109,9 +109,9 @@ impl OpenFiles {
 impl Table {
     /// Closes the least recently used eighth of the files, which amortizes the search over many opens.
     fn close_oldest(&mut self, limit: usize) {
-        let mut ages: Vec<u64> = self.files.values().map(|slot| slot.last_used).collect();
-        let excess = ages.len() - limit + limit / 8;
-        let (_, oldest_kept, _) = ages.select_nth_unstable(excess);
+        let mut last_uses: Vec<u64> = self.files.values().map(|slot| slot.last_used).collect();
+        let excess = last_uses.len() - limit + limit / 8;
+        let (_, oldest_kept, _) = last_uses.select_nth_unstable(excess);
         let oldest_kept = *oldest_kept;
         self.files.retain(|_, slot| slot.last_used >= oldest_kept);
     }

@@ -65,19 +65,19 @@ pub struct OwnerMarker {
 #[must_use]
 pub fn may_open(marker: Option<&OwnerMarker>, opener: &StoreOwner) -> bool {
     let Some(marker) = marker else { return true };
-    let is_member = marker.member.is_none() || opener.member.is_none() || marker.member == opener.member;
-    marker.cluster == opener.cluster && marker.broker == opener.broker && is_member
+    let is_member_compatible = marker.member.is_none() || opener.member.is_none() || marker.member == opener.member;
+    marker.cluster == opener.cluster && marker.broker == opener.broker && is_member_compatible
 }
 
 /// Builds the marker for a directory that `opener` may open and whose lock file has inode `lock_inode`. A copied
 /// directory, such as one used to seed a slave, gets `new_copy_id`.
-fn new_marker(found: Option<&OwnerMarker>, opener: &StoreOwner, lock: u64, new_copy_id: u64) -> OwnerMarker {
-    let same_copy = found.filter(|marker| marker.lock == lock);
+fn new_marker(found: Option<&OwnerMarker>, opener: &StoreOwner, lock_inode: u64, new_copy_id: u64) -> OwnerMarker {
+    let same_copy = found.filter(|marker| marker.lock == lock_inode);
     OwnerMarker {
         cluster: opener.cluster.clone(),
         broker: opener.broker.clone(),
         copy: same_copy.map_or_else(|| format!("{new_copy_id:016x}"), |marker| marker.copy.clone()),
-        lock,
+        lock: lock_inode,
         member: opener.member.or(found.and_then(|marker| marker.member)),
     }
 }
@@ -206,11 +206,11 @@ pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Resu
 pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, new_copy_id: u64) -> Result<(), Error> {
     check(disk, store, opener)?;
     let path = store.lock();
-    let lock = disk.inode(&path).map_err(Error::io("inspect", &path))?;
+    let lock_inode = disk.inode(&path).map_err(Error::io("inspect", &path))?;
     for StoreDir { marker_root, .. } in store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.has_own_marker)
     {
         let found = read_marker(disk, &marker_root);
-        let marker = new_marker(found.as_ref(), opener, lock, new_copy_id);
+        let marker = new_marker(found.as_ref(), opener, lock_inode, new_copy_id);
         if found.as_ref() == Some(&marker) {
             continue;
         }

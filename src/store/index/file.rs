@@ -19,7 +19,7 @@ pub(in crate::store) struct Header {
     pub(in crate::store) end_physical: i64,
     pub(in crate::store) used_slots: i32,
     /// Number of the next item; item 0 is never used.
-    pub(in crate::store) count: i32,
+    pub(in crate::store) next_item_number: i32,
 }
 
 impl Header {
@@ -32,7 +32,7 @@ impl Header {
         bytes[16..24].copy_from_slice(&self.begin_physical.to_be_bytes());
         bytes[24..32].copy_from_slice(&self.end_physical.to_be_bytes());
         bytes[32..36].copy_from_slice(&self.used_slots.to_be_bytes());
-        bytes[36..].copy_from_slice(&self.count.to_be_bytes());
+        bytes[36..].copy_from_slice(&self.next_item_number.to_be_bytes());
         bytes
     }
 
@@ -46,7 +46,7 @@ impl Header {
             end_physical: read_i64(24),
             used_slots: read_i32(32),
             // Like Java, treat a stored count below 1 as 1.
-            count: read_i32(36).max(1),
+            next_item_number: read_i32(36).max(1),
         }
     }
 
@@ -63,7 +63,7 @@ pub(in crate::store) struct Item {
     pub(in crate::store) hash: i32,
     pub(in crate::store) physical: i64,
     /// Store time of the message, in seconds since the header's `begin_time`.
-    pub(in crate::store) seconds: i32,
+    pub(in crate::store) seconds_since_begin: i32,
     /// Number of the previous item in the same hash slot; 0 ends the chain.
     pub(in crate::store) previous: i32,
 }
@@ -75,7 +75,7 @@ impl Item {
         let mut bytes = [0; Item::BYTES];
         bytes[..4].copy_from_slice(&self.hash.to_be_bytes());
         bytes[4..12].copy_from_slice(&self.physical.to_be_bytes());
-        bytes[12..16].copy_from_slice(&self.seconds.to_be_bytes());
+        bytes[12..16].copy_from_slice(&self.seconds_since_begin.to_be_bytes());
         bytes[16..].copy_from_slice(&self.previous.to_be_bytes());
         bytes
     }
@@ -83,7 +83,7 @@ impl Item {
     pub(in crate::store) fn from_bytes(bytes: &[u8; Item::BYTES]) -> Item {
         let read_i32 = |at: usize| bytes[at..].first_chunk().map_or(0, |chunk| i32::from_be_bytes(*chunk));
         let physical = bytes[4..].first_chunk().map_or(0, |chunk| i64::from_be_bytes(*chunk));
-        Item { hash: read_i32(0), physical, seconds: read_i32(12), previous: read_i32(16) }
+        Item { hash: read_i32(0), physical, seconds_since_begin: read_i32(12), previous: read_i32(16) }
     }
 }
 

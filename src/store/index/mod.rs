@@ -70,7 +70,7 @@ struct State {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct IndexLookup {
     pub(super) positions: Vec<PhysicalOffset>,
-    pub(super) last_update: Millis,
+    pub(super) last_update_time: Millis,
     pub(super) last_physical: PhysicalOffset,
 }
 
@@ -89,13 +89,13 @@ impl Index {
     }
 
     /// Returns the number of hash slots per file.
-    pub(super) fn slots(&self) -> u32 {
+    pub(super) fn slot_count(&self) -> u32 {
         self.options.hash_slots
     }
 
     /// Returns the file offset at which the items begin.
     fn items_start(&self) -> u64 {
-        HEADER_BYTES + u64::from(self.slots()) * SLOT_BYTES
+        HEADER_BYTES + u64::from(self.slot_count()) * SLOT_BYTES
     }
 
     /// Returns the fixed length of an index file.
@@ -120,12 +120,12 @@ impl Index {
 
     /// Returns whether a file is full (Java: `isWriteFull`). The last item has number `items_max() - 1`.
     fn is_full(&self, header: &Header) -> bool {
-        header.count >= self.items_max()
+        header.next_item_number >= self.items_max()
     }
 
     pub(super) fn open(&self, name: u64, create: bool) -> Result<Arc<dyn File>, Error> {
         let mode = if create { OpenMode::Create { len: self.file_bytes() } } else { OpenMode::Existing };
-        self.files.get(FileId::Index(name), &self.path_of(name), mode)
+        self.files.get_or_open(FileId::Index(name), &self.path_of(name), mode)
     }
 
     pub(super) fn path_of(&self, name: u64) -> PathBuf {
@@ -179,7 +179,7 @@ impl Index {
     }
 
     /// Store time of the newest key that is in a file.
-    pub(super) fn written_time(&self) -> i64 {
+    pub(super) fn newest_written_time(&self) -> i64 {
         self.lock().files.last().map_or(0, |file| file.header.end_time)
     }
 
@@ -191,7 +191,7 @@ impl Index {
     /// Applies the result of a finished write and drops the written keys from memory.
     pub(super) fn complete_write(&self, written: IndexWriteResult) {
         let mut state = self.lock();
-        state.pending.drain(..written.keys);
+        state.pending.drain(..written.key_count);
         if state.pending.is_empty() {
             state.pending = Vec::new();
         }
@@ -207,8 +207,11 @@ impl Index {
     pub(super) fn delete_before(&self, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
         let expired: Vec<u64> = {
             let mut state = self.lock();
-            let older = state.files.len().saturating_sub(1);
-            let count = state.files[..older].iter().take_while(|file| file.header.end_physical < log_start.0).count();
+            let older_file_count = state.files.len().saturating_sub(1);
+            let count = state.files[..older_file_count]
+                .iter()
+                .take_while(|file| file.header.end_physical < log_start.0)
+                .count();
             state.files.drain(..count).map(|file| file.name).collect()
         };
         for name in expired {
@@ -231,7 +234,7 @@ impl Index {
             if file.header.overlaps(begin.0, end.0) {
                 let handle = self.open(file.name, false)?;
                 let path = self.path_of(file.name);
-                let walk = self.search_slot_chain(
+                let searched = self.search_slot_chain(
                     handle.as_ref(),
                     &file.header,
                     hash,
@@ -239,7 +242,7 @@ impl Index {
                     max,
                     &mut lookup.positions,
                 );
-                walk.map_err(Error::io("read", &path))?;
+                searched.map_err(Error::io("read", &path))?;
             }
             if file.header.begin_time < begin.0 {
                 break;
@@ -259,14 +262,14 @@ impl Index {
         found: &mut Vec<PhysicalOffset>,
     ) -> io::Result<()> {
         let mut slot_bytes = [0; SLOT_BYTES as usize];
-        let slot = slot_of(hash, self.slots());
+        let slot = slot_of(hash, self.slot_count());
         file.read_exact_at(HEADER_BYTES + u64::from(slot) * SLOT_BYTES, &mut slot_bytes)?;
         let mut item_index = i32::from_be_bytes(slot_bytes);
         while item_index > 0 && item_index < self.items_max() && found.len() < max {
             let item = self.read_item(file, item_index)?;
-            let time = header.begin_time + i64::from(item.seconds) * 1000;
+            let time = header.begin_time + i64::from(item.seconds_since_begin) * 1000;
             let position = PhysicalOffset(item.physical);
-            if item.seconds < 0 {
+            if item.seconds_since_begin < 0 {
                 break;
             }
             // A key written during this query may already have been found among the pending keys.
@@ -296,7 +299,11 @@ impl State {
         let file = self.files.last().map(|file| (file.header.end_time, file.header.end_physical));
         let newest = self.pending.last().map(|key| (key.store_time.0, key.physical.0)).or(file);
         let (last_update, last_physical) = newest.unwrap_or_default();
-        IndexLookup { positions: found, last_update: Millis(last_update), last_physical: PhysicalOffset(last_physical) }
+        IndexLookup {
+            positions: found,
+            last_update_time: Millis(last_update),
+            last_physical: PhysicalOffset(last_physical),
+        }
     }
 }
 

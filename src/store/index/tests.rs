@@ -32,7 +32,7 @@ fn keys_are_found_after_writes_of_all_sizes() {
             expected.entry(hash).or_default().insert(0, physical);
         }
         let written = index.write(&SystemDisk, 20_260_101_000_000_000).unwrap();
-        assert_eq!(written.keys, count);
+        assert_eq!(written.key_count, count);
         index.complete_write(written);
         assert_eq!(index.pending_count(), 0);
     }

@@ -28,7 +28,7 @@ const KEYS_PER_CHUNK: usize = 4096;
 /// The result of writing the pending keys.
 pub(in crate::store) struct IndexWriteResult {
     /// Number of keys, counted from the front of the pending keys, that were written.
-    pub(super) keys: usize,
+    pub(super) key_count: usize,
     pub(super) files: Vec<IndexFile>,
     /// Names of the files that were touched.
     pub(in crate::store) written_files: Vec<u64>,
@@ -45,7 +45,7 @@ impl IndexWriteResult {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SlottedKey {
     slot: u32,
-    key: u32,
+    key_index: u32,
 }
 
 /// A batch of keys that is written to one file, with their hash slots.
@@ -63,16 +63,16 @@ impl Index {
     /// Writes the pending keys. If a new file is needed, it is named `name`.
     pub(in crate::store) fn write(&self, disk: &dyn Disk, name: u64) -> Result<IndexWriteResult, Error> {
         let (pending, mut files) = (self.pending_count(), self.files());
-        let mut written = IndexWriteResult { keys: 0, files: Vec::new(), written_files: Vec::new() };
-        while written.keys < pending {
+        let mut written = IndexWriteResult { key_count: 0, files: Vec::new(), written_files: Vec::new() };
+        while written.key_count < pending {
             if files.last().is_none_or(|file| self.is_full(&file.header)) {
-                files.push(self.next_file(disk, files.last(), name)?);
+                files.push(self.create_next_file(disk, files.last(), name)?);
             }
             let Some(file) = files.last_mut() else { break };
-            let free_items = usize::try_from(self.items_max() - file.header.count).unwrap_or(0);
-            let key_range = written.keys..pending.min(written.keys + free_items);
+            let free_items = usize::try_from(self.items_max() - file.header.next_item_number).unwrap_or(0);
+            let key_range = written.key_count..pending.min(written.key_count + free_items);
             let handle = self.open(file.name, false)?;
-            written.keys = key_range.end;
+            written.key_count = key_range.end;
             let path = self.path_of(file.name);
             self.write_keys(handle.as_ref(), &mut file.header, key_range).map_err(Error::io("write", &path))?;
             written.written_files.push(file.name);
@@ -81,19 +81,19 @@ impl Index {
         Ok(written)
     }
 
-    fn next_file(&self, disk: &dyn Disk, previous: Option<&IndexFile>, name: u64) -> Result<IndexFile, Error> {
+    fn create_next_file(&self, disk: &dyn Disk, previous: Option<&IndexFile>, name: u64) -> Result<IndexFile, Error> {
         disk.create_dir(&self.dir).map_err(Error::io("create", &self.dir))?;
         // Two files within a millisecond, or a clock that went back, must not break the order of the names.
         let name = previous.map_or(name, |previous| name.max(previous.name + 1));
         self.open(name, true)?;
-        let end = previous.map(|previous| previous.header).unwrap_or_default();
+        let previous_header = previous.map(|previous| previous.header).unwrap_or_default();
         let header = Header {
-            begin_time: end.end_time,
-            end_time: end.end_time,
-            begin_physical: end.end_physical,
-            end_physical: end.end_physical,
+            begin_time: previous_header.end_time,
+            end_time: previous_header.end_time,
+            begin_physical: previous_header.end_physical,
+            end_physical: previous_header.end_physical,
             used_slots: 0,
-            count: 1,
+            next_item_number: 1,
         };
         Ok(IndexFile { name, header })
     }
@@ -101,11 +101,11 @@ impl Index {
     /// Writes the items, then the slots, then the header, so that a concurrent reader never follows a link to an
     /// unwritten item.
     pub(super) fn write_keys(&self, file: &dyn File, header: &mut Header, keys: Range<usize>) -> io::Result<()> {
-        let batch = Batch::new(self, file, header.count, self.sort_by_slot(keys.clone()));
+        let batch = Batch::new(self, file, header.next_item_number, self.sort_by_slot(keys.clone()));
         let previous = batch.previous_items()?;
         let mut previous = previous.iter();
         for keys in self.pending_chunks(keys) {
-            let at = self.item_offset(header.count);
+            let at = self.item_offset(header.next_item_number);
             let items: Vec<u8> =
                 zip(&keys, &mut previous).flat_map(|(key, previous)| add_item(header, key, *previous)).collect();
             file.write_all_at(at, &items)?;
@@ -126,7 +126,7 @@ impl Index {
         let mut slotted = Vec::with_capacity(keys.len());
         for keys in self.pending_chunks(keys) {
             let slots = keys.iter().map(|key| slot_of(key.hash, self.options.hash_slots));
-            slotted.extend(zip(slotted.len() as u32.., slots).map(|(key, slot)| SlottedKey { slot, key }));
+            slotted.extend(zip(slotted.len() as u32.., slots).map(|(key, slot)| SlottedKey { slot, key_index: key }));
         }
         slotted.sort_unstable();
         slotted
@@ -135,28 +135,28 @@ impl Index {
 
 /// Updates the header for a new key and returns the key's encoded item.
 fn add_item(header: &mut Header, key: &Key, previous: i32) -> [u8; Item::BYTES] {
-    if header.count <= 1 {
+    if header.next_item_number <= 1 {
         header.begin_physical = key.physical.0;
         header.begin_time = key.store_time.0;
     }
     header.end_physical = key.physical.0;
     header.end_time = key.store_time.0;
     header.used_slots += i32::from(previous == 0);
-    header.count += 1;
+    header.next_item_number += 1;
     let seconds = ((key.store_time.0 - header.begin_time) / 1000).clamp(0, i64::from(i32::MAX));
     let seconds = i32::try_from(seconds).unwrap_or(i32::MAX);
-    Item { hash: key.hash, physical: key.physical.0, seconds, previous }.to_bytes()
+    Item { hash: key.hash, physical: key.physical.0, seconds_since_begin: seconds, previous }.to_bytes()
 }
 
 impl<'f> Batch<'f> {
     fn new(index: &'f Index, file: &'f dyn File, first_item: i32, slotted: Vec<SlottedKey>) -> Batch<'f> {
-        let in_all_pages = slotted.len() >= (index.slots() / PAGE_SLOTS) as usize;
+        let in_all_pages = slotted.len() >= (index.slot_count() / PAGE_SLOTS) as usize;
         let block_slots = if in_all_pages { BLOCK_SLOTS } else { PAGE_SLOTS };
         Batch { index, file, first_item, slotted, block_slots }
     }
 
-    fn item_of(&self, slotted: &SlottedKey) -> i32 {
-        self.first_item + slotted.key.cast_signed()
+    fn item_number(&self, slotted: &SlottedKey) -> i32 {
+        self.first_item + slotted.key_index.cast_signed()
     }
 
     /// Returns, for each key, the number of the preceding item in its slot, or 0 if there is none.
@@ -168,8 +168,8 @@ impl<'f> Batch<'f> {
                     slots[(same_slot[0].slot % self.block_slots) as usize],
                 ))?;
                 for slotted in same_slot {
-                    previous[slotted.key as usize] = newest;
-                    newest = self.item_of(slotted);
+                    previous[slotted.key_index as usize] = newest;
+                    newest = self.item_number(slotted);
                 }
             }
             Ok(())
@@ -191,7 +191,7 @@ impl<'f> Batch<'f> {
     fn write_slots(&self) -> io::Result<()> {
         self.for_each_slot_block(true, |slotted, slots| {
             for slotted in slotted {
-                slots[(slotted.slot % self.block_slots) as usize] = self.item_of(slotted).to_be_bytes();
+                slots[(slotted.slot % self.block_slots) as usize] = self.item_number(slotted).to_be_bytes();
             }
             Ok(())
         })
@@ -208,7 +208,7 @@ impl<'f> Batch<'f> {
         for slotted in self.slotted.chunk_by(|a, b| a.slot / self.block_slots == b.slot / self.block_slots) {
             let first = slotted[0].slot / self.block_slots * self.block_slots;
             let at = HEADER_BYTES + u64::from(first) * SLOT_BYTES;
-            buffer.resize(self.block_slots.min(self.index.slots() - first) as usize * SLOT_BYTES as usize, 0);
+            buffer.resize(self.block_slots.min(self.index.slot_count() - first) as usize * SLOT_BYTES as usize, 0);
             self.file.read_exact_at(at, &mut buffer)?;
             visit(slotted, buffer.as_chunks_mut().0)?;
             if write_back {

@@ -138,12 +138,12 @@ impl View {
         // Without a filter every entry yields a message, so no more entries are read than messages are requested.
         let limits = Limits {
             transfer: self.shared.settings().transfer.clone(),
-            messages: request.max_messages,
-            bytes: request.max_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX),
+            max_messages: request.max_messages,
+            max_bytes: request.max_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX),
         };
         let units_max = match request.filter {
             Some(_) => UNITS_MAX.max(request.max_messages),
-            None => limits.messages(true).max(limits.messages(false)).max(1),
+            None => limits.max_messages(true).max(limits.max_messages(false)).max(1),
         };
         let units = self.shared.queues.read(&queue, from.0, units_max, read_mode)?;
         if units.is_empty() {
@@ -164,7 +164,7 @@ impl View {
     fn select(&self, request: &ReadRequest<'_>, units: &[Unit], limits: &Limits) -> Selection {
         let end = self.shared.log.written();
         let hot_bytes = self.shared.options.hot_bytes();
-        let units_max = units.len().min(limits.messages(true).max(limits.messages(false)));
+        let units_max = units.len().min(limits.max_messages(true).max(limits.max_messages(false)));
         let mut selection =
             Selection { units: Vec::with_capacity(units_max), bytes: 0, next: request.from, is_cold: false };
         for unit in units {
@@ -194,16 +194,16 @@ impl View {
         let mut gatherer = RecordGatherer::new(log, &self.shared.block_cache, read_mode, expected);
         let mut lengths = Vec::with_capacity(selection.units.len());
         let mut rest = selection.units.as_slice();
-        while let Some((run, len)) = contiguous_prefix(rest, log.segment_bytes()) {
-            let start = run.first().map_or(PhysicalOffset(0), |unit| unit.physical);
+        while let Some((adjacent_units, len)) = contiguous_prefix(rest, log.segment_bytes()) {
+            let start = adjacent_units.first().map_or(PhysicalOffset(0), |unit| unit.physical);
             let before = gatherer.bytes.len();
             if gatherer.add(start, len, rest)? {
-                self.retain_valid_records(&mut gatherer.bytes, before, run, read.is_cold, &mut lengths);
+                self.retain_valid_records(&mut gatherer.bytes, before, adjacent_units, read.is_cold, &mut lengths);
             } else if lengths.is_empty() {
                 // Retention deleted the records in the meantime.
                 read.status = GetStatus::MessageWasRemoving;
             }
-            rest = &rest[run.len()..];
+            rest = &rest[adjacent_units.len()..];
         }
         if !lengths.is_empty() {
             read.status = GetStatus::Found;
@@ -221,12 +221,12 @@ impl View {
         &self,
         bytes: &mut Vec<u8>,
         start: usize,
-        run: &[Unit],
+        adjacent_units: &[Unit],
         is_cold: bool,
         lengths: &mut Vec<usize>,
     ) {
         let (mut from, mut to) = (start, start);
-        for unit in run {
+        for unit in adjacent_units {
             let end = from + usize::try_from(unit.size).unwrap_or(0);
             let found = bytes.get(from..end).unwrap_or_default();
             if corruption::is_readable(found, unit.physical, is_cold || self.shared.is_from_previous_run(unit.physical))
@@ -249,27 +249,27 @@ impl View {
 struct Limits {
     transfer: Transfer,
     /// The message limit of the request.
-    messages: usize,
-    bytes: usize,
+    max_messages: usize,
+    max_bytes: usize,
 }
 
 impl Limits {
     /// Returns the message limit for records that are in memory (`is_hot`) or only on disk.
-    fn messages(&self, is_hot: bool) -> usize {
+    fn max_messages(&self, is_hot: bool) -> usize {
         let messages = if is_hot { self.transfer.memory_messages } else { self.transfer.disk_messages };
-        self.messages.min(messages as usize)
+        self.max_messages.min(messages as usize)
     }
 
-    fn bytes(&self, is_hot: bool) -> usize {
+    fn max_bytes(&self, is_hot: bool) -> usize {
         let bytes = if is_hot { self.transfer.memory_bytes } else { self.transfer.disk_bytes };
-        self.bytes.min(usize::try_from(bytes).unwrap_or(usize::MAX))
+        self.max_bytes.min(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
     /// Returns whether a record of `size` bytes would exceed the limits (Java: `isTheBatchFull`). The first message
     /// always fits.
     fn is_batch_full(&self, selection: &Selection, size: usize, is_hot: bool) -> bool {
         let units = selection.units.len();
-        units > 0 && (units + 1 > self.messages(is_hot) || selection.bytes + size > self.bytes(is_hot))
+        units > 0 && (units + 1 > self.max_messages(is_hot) || selection.bytes + size > self.max_bytes(is_hot))
     }
 }
 

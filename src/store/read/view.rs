@@ -296,7 +296,7 @@ impl View {
         }
         Ok(KeyRecords {
             records,
-            index_last_update_time: lookup.last_update,
+            index_last_update_time: lookup.last_update_time,
             index_last_update_offset: lookup.last_physical,
         })
     }

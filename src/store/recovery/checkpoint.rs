@@ -33,8 +33,8 @@ pub(crate) struct Checkpoint {
     pub(crate) log_time: Millis,
     pub(crate) queues_time: Millis,
     pub(crate) index_time: Millis,
-    pub(crate) master_flushed: i64,
-    pub(crate) confirmed: i64,
+    pub(crate) master_flushed_offset: i64,
+    pub(crate) confirm_offset: i64,
     /// All records before it are in flushed consume queues; 0 when unknown.
     pub(crate) queues_position: PhysicalOffset,
     /// The mqcontainer extension; `None` if a Java broker wrote the file last.
@@ -47,7 +47,7 @@ pub(crate) struct Checkpoint {
 pub(crate) struct CheckpointExtension {
     /// Sum of the max offsets of all consume queues at `queues_position`. It is `None` if unknown, for example because
     /// the queues already held records after that position.
-    pub(crate) message_count: Option<i64>,
+    pub(crate) max_offset_sum: Option<i64>,
 }
 
 impl Checkpoint {
@@ -57,18 +57,18 @@ impl Checkpoint {
             self.log_time.0,
             self.queues_time.0,
             self.index_time.0,
-            self.master_flushed,
-            self.confirmed,
+            self.master_flushed_offset,
+            self.confirm_offset,
             self.queues_position.0,
         ];
         for (at, field) in fields.into_iter().enumerate() {
             bytes[at * 8..at * 8 + 8].copy_from_slice(&field.to_be_bytes());
         }
         if let Some(extension) = self.extension {
-            let messages = extension.message_count.unwrap_or(-1);
+            let offset_sum = extension.max_offset_sum.unwrap_or(-1);
             let extension_bytes = &mut bytes[EXTENSION_OFFSET..];
             extension_bytes[8..16].copy_from_slice(&self.queues_position.0.to_be_bytes());
-            extension_bytes[16..24].copy_from_slice(&messages.to_be_bytes());
+            extension_bytes[16..24].copy_from_slice(&offset_sum.to_be_bytes());
             let crc = crc32fast::hash(&extension_bytes[8..24]);
             extension_bytes[..4].copy_from_slice(&EXTENSION_MAGIC);
             extension_bytes[4..8].copy_from_slice(&crc.to_be_bytes());
@@ -88,11 +88,11 @@ impl Checkpoint {
             log_time: Millis(read_i64(0)),
             queues_time: Millis(read_i64(8)),
             index_time: Millis(read_i64(16)),
-            master_flushed: read_i64(24),
-            confirmed: read_i64(32),
+            master_flushed_offset: read_i64(24),
+            confirm_offset: read_i64(32),
             queues_position: PhysicalOffset(position),
             extension: has_extension.then(|| CheckpointExtension {
-                message_count: Some(read_i64(EXTENSION_OFFSET + 16)).filter(|messages| *messages >= 0),
+                max_offset_sum: Some(read_i64(EXTENSION_OFFSET + 16)).filter(|offset_sum| *offset_sum >= 0),
             }),
         }
     }
@@ -104,8 +104,8 @@ impl Checkpoint {
         Checkpoint {
             queues_position: self.queues_position.min(position),
             queues_time: Millis(0),
-            master_flushed: self.master_flushed.min(position.0),
-            confirmed: self.confirmed.min(position.0),
+            master_flushed_offset: self.master_flushed_offset.min(position.0),
+            confirm_offset: self.confirm_offset.min(position.0),
             extension: None,
             ..self
         }
@@ -113,9 +113,9 @@ impl Checkpoint {
 
     /// Removes the sum of max offsets from the saved checkpoint. Call this before deleting queues, so that recovery
     /// does not mistake the lower sum for data loss.
-    pub(crate) fn clear_message_count(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
-        let without_count = Some(CheckpointExtension { message_count: None });
-        if self.extension.is_none_or(|extension| extension.message_count.is_none()) {
+    pub(crate) fn clear_max_offset_sum(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+        let without_count = Some(CheckpointExtension { max_offset_sum: None });
+        if self.extension.is_none_or(|extension| extension.max_offset_sum.is_none()) {
             return Ok(());
         }
         let changed = Checkpoint { extension: without_count, ..*self };
@@ -154,10 +154,10 @@ mod tests {
             log_time: Millis(1_700_000_000_001),
             queues_time: Millis(1_700_000_000_000),
             index_time: Millis(1_600_000_000_000),
-            master_flushed: 7,
-            confirmed: 8,
+            master_flushed_offset: 7,
+            confirm_offset: 8,
             queues_position: PhysicalOffset(4096),
-            extension: Some(CheckpointExtension { message_count: Some(12) }),
+            extension: Some(CheckpointExtension { max_offset_sum: Some(12) }),
         }
     }
 
@@ -166,8 +166,8 @@ mod tests {
         assert_eq!(Checkpoint::from_bytes(&sample().to_bytes()), sample());
         for extension in [
             None,
-            Some(CheckpointExtension { message_count: None }),
-            Some(CheckpointExtension { message_count: Some(0) }),
+            Some(CheckpointExtension { max_offset_sum: None }),
+            Some(CheckpointExtension { max_offset_sum: Some(0) }),
         ] {
             let other = Checkpoint { extension, ..sample() };
             assert_eq!(Checkpoint::from_bytes(&other.to_bytes()), other);

@@ -187,10 +187,11 @@ fn verify_body(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaired {
 /// Marks a record as that of a lost message: sets the body CRC, the rollback flag and `prepared_transaction_offset`.
 /// That field starts 12 bytes before the body, and each IPv6 host moves it by 12 bytes.
 fn mark_lost(record: &mut [u8], position: PhysicalOffset, crc: u32, flags: i32) {
-    let hosts = [sys_flag::BORN_HOST_V6, sys_flag::STORE_HOST_V6].iter().filter(|bit| flags & **bit != 0).count();
+    let ipv6_host_count =
+        [sys_flag::BORN_HOST_V6, sys_flag::STORE_HOST_V6].iter().filter(|bit| flags & **bit != 0).count();
     write_field(record, CRC_AT, &crc.to_be_bytes());
     write_field(record, SYS_FLAG_AT, &sys_flag::with_transaction(flags, sys_flag::TRANSACTION_ROLLBACK).to_be_bytes());
-    write_field(record, HEADER_BYTES - 12 + hosts * 12, &position.0.to_be_bytes());
+    write_field(record, HEADER_BYTES - 12 + ipv6_host_count * 12, &position.0.to_be_bytes());
 }
 
 /// Overwrites the queue offset of a record.
@@ -207,15 +208,15 @@ pub(super) fn mark_rolled_back(bytes: &mut [u8], record: &RecordView<'_>) {
 /// Builds a filler record without topic or queue, for bytes that held an unknown number of messages of unknown queues.
 fn filler_record(corrupt: &[u8], position: PhysicalOffset) -> Vec<u8> {
     let mut record = corrupt.to_vec();
-    let body = record.len().saturating_sub(RECORD_SIZE_MIN);
-    let header = HEADER_BYTES.min(record.len());
-    record[..header].fill(0);
+    let body_len = record.len().saturating_sub(RECORD_SIZE_MIN);
+    let header_len = HEADER_BYTES.min(record.len());
+    record[..header_len].fill(0);
     write_field(&mut record, 0, &i32::try_from(corrupt.len()).unwrap_or(i32::MAX).to_be_bytes());
     write_field(&mut record, 4, &MAGIC_V1.to_be_bytes());
     write_field(&mut record, PHYSICAL_OFFSET_AT, &position.0.to_be_bytes());
-    write_field(&mut record, HEADER_BYTES - 4, &i32::try_from(body).unwrap_or(i32::MAX).to_be_bytes());
-    write_field(&mut record, HEADER_BYTES + body, &[0; RECORD_SIZE_MIN - HEADER_BYTES]);
-    let crc = record.get(HEADER_BYTES..HEADER_BYTES + body).map_or(0, body_crc);
+    write_field(&mut record, HEADER_BYTES - 4, &i32::try_from(body_len).unwrap_or(i32::MAX).to_be_bytes());
+    write_field(&mut record, HEADER_BYTES + body_len, &[0; RECORD_SIZE_MIN - HEADER_BYTES]);
+    let crc = record.get(HEADER_BYTES..HEADER_BYTES + body_len).map_or(0, body_crc);
     mark_lost(&mut record, position, crc, 0);
     record
 }
@@ -269,10 +270,12 @@ pub(crate) fn find_next_valid(
 ) -> Result<Option<PhysicalOffset>, Error> {
     let header = read(log, position, end, BLANK_SIZE)?;
     let size = header.get(..4).and_then(|size| size.try_into().ok()).map_or(0, i32::from_be_bytes);
-    let stated = position + i64::from(size);
-    if stated - position >= RECORD_SIZE_MIN as i64 && stated < log.file_end(position) && is_valid_at(log, stated, end)?
+    let stated_end = position + i64::from(size);
+    if stated_end - position >= RECORD_SIZE_MIN as i64
+        && stated_end < log.file_end(position)
+        && is_valid_at(log, stated_end, end)?
     {
-        return Ok(Some(stated));
+        return Ok(Some(stated_end));
     }
     let (mut from, mut file_end) = (position + RECORD_SIZE_MIN as i64, log.file_end(position));
     loop {

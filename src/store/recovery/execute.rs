@@ -63,7 +63,7 @@ pub(super) struct Recovery<'a> {
     now: Millis,
     checkpoint: Checkpoint,
     /// Queues whose files may hold stale entries beyond the queue's max offset.
-    shortened: Vec<Arc<Queue>>,
+    queues_to_trim: Vec<Arc<Queue>>,
     unsynced_files: Vec<QueueFile>,
     unsynced_index: Vec<u64>,
     /// Maps the start of each full log file that was read to the end of its data. The rest of the file is a hole.
@@ -80,7 +80,7 @@ pub(super) struct Recovery<'a> {
     /// Position of the first record lost to corruption.
     pub(super) first_lost: Option<PhysicalOffset>,
     /// Number of out-of-sequence queue offsets checked so far.
-    pub(super) suspect_offsets: usize,
+    pub(super) suspect_offset_count: usize,
 }
 
 /// The reason why the log scan stopped.
@@ -101,7 +101,7 @@ pub(super) fn execute(
     let shared = Arc::new(Shared::new(options, Arc::clone(disk), disk_state.log_start, disk_state.files_end)?);
     let committed = shared.options.commits.map(|commits| match commits {
         CommitOffsetSource::Unknown => PhysicalOffset(0),
-        CommitOffsetSource::InCheckpoint => PhysicalOffset(disk_state.checkpoint.confirmed.max(0)),
+        CommitOffsetSource::InCheckpoint => PhysicalOffset(disk_state.checkpoint.confirm_offset.max(0)),
     });
     let mut recovery = Recovery {
         shared,
@@ -110,7 +110,7 @@ pub(super) fn execute(
         progress,
         now,
         checkpoint: disk_state.checkpoint,
-        shortened: Vec::new(),
+        queues_to_trim: Vec::new(),
         unsynced_files: Vec::new(),
         unsynced_index: Vec::new(),
         data_ends: BTreeMap::new(),
@@ -119,12 +119,13 @@ pub(super) fn execute(
         committed,
         dispatched: PhysicalOffset(0),
         first_lost: None,
-        suspect_offsets: 0,
+        suspect_offset_count: 0,
     };
     let plan = plan::plan(disk_state);
     let (end, newest_time) = if plan.is_log_empty { recovery.start_empty()? } else { recovery.run(plan)? };
-    let lost = &recovery.shared.options.store.lost_messages();
-    let has_lost_messages = lost_messages::has_loss_from(recovery.disk, lost, PhysicalOffset(disk_state.log_start))?;
+    let lost_messages_path = &recovery.shared.options.store.lost_messages();
+    let has_lost_messages =
+        lost_messages::has_loss_at_or_after(recovery.disk, lost_messages_path, PhysicalOffset(disk_state.log_start))?;
     Ok(RecoveredStore {
         shared: recovery.shared,
         end,
@@ -171,10 +172,10 @@ impl Recovery<'_> {
         }
         loop {
             self.load(&plan)?;
-            let queues_complete = self.queues_complete(&plan);
-            forget_deleted_topics(&self.shared, self.disk, plan.start, &mut self.checkpoint)?;
-            self.shortened.retain(|queue| !queue.is_deleted());
-            let stop = if queues_complete { Some(self.read_log(plan.start, rebuilding)?) } else { None };
+            let queues_complete = self.are_queues_complete(&plan);
+            delete_queues_of_deleted_topics(&self.shared, self.disk, plan.start, &mut self.checkpoint)?;
+            self.queues_to_trim.retain(|queue| !queue.is_deleted());
+            let stop = if queues_complete { Some(self.replay_log(plan.start, rebuilding)?) } else { None };
             match stop {
                 Some(ScanEnd::LogEnd { position, newest_time }) => {
                     self.finish(plan.start, position)?;
@@ -212,7 +213,7 @@ impl Recovery<'_> {
     /// Loads queues and index below the start of the plan.
     fn load(&mut self, plan: &Plan) -> Result<(), Error> {
         let log_start = PhysicalOffset(self.disk_state.log_start);
-        self.shortened = self.shared.queues.load(self.disk, plan.start, log_start)?;
+        self.queues_to_trim = self.shared.queues.load(self.disk, plan.start, log_start)?;
         self.shared.queues.ends_file.load(self.disk, &self.shared.queues, log_start)?;
         self.unsynced_files.clear();
         self.tail_units = 0;
@@ -224,8 +225,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    fn queues_complete(&self, plan: &Plan) -> bool {
-        plan.expected_messages.is_none_or(|expected| expected == self.shared.queues.message_count())
+    fn are_queues_complete(&self, plan: &Plan) -> bool {
+        plan.expected_offset_sum.is_none_or(|expected| expected == self.shared.queues.max_offset_sum())
     }
 
     /// Reads and dispatches the log from `start` to its end, repairing corrupt records on the way. With `fill_gaps`, a
@@ -233,7 +234,7 @@ impl Recovery<'_> {
     ///
     /// `window` holds the bytes read from `position` on. It is emptied after a repair, so that the repaired record is
     /// read again.
-    fn read_log(&mut self, start: PhysicalOffset, fill_gaps: bool) -> Result<ScanEnd, Error> {
+    fn replay_log(&mut self, start: PhysicalOffset, fill_gaps: bool) -> Result<ScanEnd, Error> {
         let files_end = PhysicalOffset(self.disk_state.files_end);
         let crc = if self.shared.options.store.check_crc_on_recover { BodyCrc::Check } else { BodyCrc::Trust };
         let (mut position, mut newest_time, mut records) = (start, None, 0);
@@ -254,7 +255,8 @@ impl Recovery<'_> {
                 }
                 RecordParseResult::Record(record)
                     if position >= dispatch_until
-                        && self.check_uncommitted_offset(&record, &mut next_offsets)? == OffsetCheck::Repaired =>
+                        && self.check_and_repair_uncommitted_offset(&record, &mut next_offsets)?
+                            == OffsetCheck::Repaired =>
                 {
                     window = bytes::Bytes::new();
                 }
@@ -262,7 +264,7 @@ impl Recovery<'_> {
                     if position < dispatch_until
                         && let Err(gap) = self.dispatch(&record, OffsetSource::Recovered)?
                     {
-                        match self.check_offset(&record, &gap)? {
+                        match self.check_and_repair_offset(&record, &gap)? {
                             OffsetCheck::Repaired => {
                                 window = bytes::Bytes::new();
                                 continue;
@@ -334,7 +336,7 @@ impl Recovery<'_> {
             Ok(Dispatched::Readable(mut enqueued)) => {
                 for enqueued in enqueued.lite.take().map(|lite| *lite).into_iter().chain([enqueued]) {
                     self.tail_units = self.tail_units.saturating_add_signed(enqueued.tail_growth);
-                    self.shortened.extend(enqueued.restarted);
+                    self.queues_to_trim.extend(enqueued.restarted);
                 }
             }
             Ok(Dispatched::Hidden) => {}
@@ -344,7 +346,7 @@ impl Recovery<'_> {
             dispatcher::remove_deleted_queues(&self.shared, record, offset_source).into_iter().unzip();
         if !topics.is_empty() {
             self.tail_units = self.tail_units.saturating_sub(units.iter().sum());
-            self.shortened.retain(|queue| !queue.is_deleted());
+            self.queues_to_trim.retain(|queue| !queue.is_deleted());
             self.unsynced_files.retain(|file| !file.queue.is_deleted());
             job::delete_topics(&self.shared, self.disk, &topics, &mut self.checkpoint)?;
         }
@@ -403,11 +405,11 @@ impl Recovery<'_> {
         }
         self.shared.log.set_written(end);
         self.shared.set_recovered(end, self.dispatched);
-        if !self.shortened.is_empty() {
+        if !self.queues_to_trim.is_empty() {
             self.write_tails(Some(TailSelection::All))?;
-            self.shortened.sort_by_key(|queue| queue.serial);
-            self.shortened.dedup_by_key(|queue| queue.serial);
-            for queue in &self.shortened {
+            self.queues_to_trim.sort_by_key(|queue| queue.serial);
+            self.queues_to_trim.dedup_by_key(|queue| queue.serial);
+            for queue in &self.queues_to_trim {
                 self.shared.queues.trim(self.disk, queue)?;
             }
         }
@@ -490,7 +492,7 @@ impl Recovery<'_> {
         let old = self.checkpoint;
         self.checkpoint = old.lowered_to(position);
         if self.committed.is_some() {
-            self.checkpoint.confirmed = old.confirmed;
+            self.checkpoint.confirm_offset = old.confirm_offset;
         }
         // After a crash, save even an unchanged checkpoint, because a failed start may have written it without making
         // it durable.
@@ -504,7 +506,7 @@ impl Recovery<'_> {
 /// Deletes the queues of topics that were deleted at log position `start` or later. After a crash shortly after a
 /// deletion, such queues may still exist, whole or in part. If a topic was recreated, the log replay restores its newer
 /// messages.
-fn forget_deleted_topics(
+fn delete_queues_of_deleted_topics(
     shared: &Shared,
     disk: &dyn Disk,
     start: PhysicalOffset,

@@ -25,7 +25,7 @@ pub(super) fn load_index(
     index: &Index,
     disk: &dyn Disk,
     crashed: bool,
-    durable: PhysicalOffset,
+    durable_end: PhysicalOffset,
 ) -> Result<Vec<u64>, Error> {
     let dir = index.dir();
     let entries = disk.list(dir).map_err(Error::io("list", dir))?;
@@ -48,10 +48,10 @@ pub(super) fn load_index(
         file.read_exact_at(0, &mut bytes).map_err(Error::io("read", &path))?;
         let mut header = Header::from_bytes(&bytes);
         if crashed && files.is_empty() {
-            header = truncate_file(index, file.as_ref(), header, durable).map_err(Error::io("truncate", &path))?;
+            header = truncate_file(index, file.as_ref(), header, durable_end).map_err(Error::io("truncate", &path))?;
             changed.push(name);
         }
-        if header.count <= 1 {
+        if header.next_item_number <= 1 {
             remove(index, disk, name, &path)?;
             changed.retain(|other| *other != name);
         } else {
@@ -76,7 +76,7 @@ pub(in crate::store) fn truncate_index(
         let path = index.path_of(last.name);
         let file = index.open(last.name, false)?;
         let header = truncate_file(index, file.as_ref(), last.header, end).map_err(Error::io("truncate", &path))?;
-        if header.count > 1 {
+        if header.next_item_number > 1 {
             changed.push(last.name);
             files.push(IndexFile { header, ..last });
             break;
@@ -98,38 +98,38 @@ fn remove(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), 
 }
 
 /// Keeps the items of records before `durable_end` and rebuilds the slots. Returns the new header.
-fn truncate_file(index: &Index, file: &dyn File, old: Header, durable: PhysicalOffset) -> std::io::Result<Header> {
-    let mut newest_of_slot = vec![0i32; index.slots() as usize];
-    let mut header = Header { used_slots: 0, count: 1, ..old };
-    let mut last = old.begin_physical;
-    'items: while header.count < index.items_max() {
-        let batch_items = ITEMS_PER_READ.min(index.items_max() - header.count);
+fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: PhysicalOffset) -> std::io::Result<Header> {
+    let mut newest_of_slot = vec![0i32; index.slot_count() as usize];
+    let mut header = Header { used_slots: 0, next_item_number: 1, ..old };
+    let mut last_physical = old.begin_physical;
+    'items: while header.next_item_number < index.items_max() {
+        let batch_items = ITEMS_PER_READ.min(index.items_max() - header.next_item_number);
         let mut bytes = vec![0; usize::try_from(batch_items).unwrap_or(0) * Item::BYTES];
-        file.read_exact_at(index.item_offset(header.count), &mut bytes)?;
+        file.read_exact_at(index.item_offset(header.next_item_number), &mut bytes)?;
         for bytes in bytes.as_chunks::<{ Item::BYTES }>().0 {
             let item = Item::from_bytes(bytes);
-            let in_order = item.physical >= last && item.physical < durable.0;
-            if !in_order || item.hash < 0 || item.seconds < 0 || *bytes == [0; Item::BYTES] {
+            let in_order = item.physical >= last_physical && item.physical < durable_end.0;
+            if !in_order || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
                 break 'items;
             }
-            let slot = slot_of(item.hash, index.slots()) as usize;
+            let slot = slot_of(item.hash, index.slot_count()) as usize;
             header.used_slots += i32::from(newest_of_slot[slot] == 0);
-            newest_of_slot[slot] = header.count;
-            header.count += 1;
-            last = item.physical;
+            newest_of_slot[slot] = header.next_item_number;
+            header.next_item_number += 1;
+            last_physical = item.physical;
             header.end_physical = item.physical;
             // An item stores whole seconds, so its message may be up to 999 ms newer.
-            header.end_time = old.end_time.min(header.begin_time + i64::from(item.seconds) * 1000 + 999);
+            header.end_time = old.end_time.min(header.begin_time + i64::from(item.seconds_since_begin) * 1000 + 999);
         }
     }
-    if header.count > 1 {
+    if header.next_item_number > 1 {
         let slots = newest_of_slot.iter().flat_map(|item_index| item_index.to_be_bytes());
         let header_and_slots: Vec<u8> = [0; Header::BYTES].into_iter().chain(slots).collect();
         write_slots(file, &header_and_slots)?;
         file.write_all_at(0, &header.to_bytes())?;
         // Zero the stale items, which would look valid once the log has grown past their positions. The index is
         // fsynced before the checkpoint next advances.
-        let rest = index.item_offset(header.count);
+        let rest = index.item_offset(header.next_item_number);
         file.zero(rest, index.file_bytes() - rest)?;
     }
     Ok(header)

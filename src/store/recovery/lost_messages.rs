@@ -30,7 +30,7 @@ pub(crate) fn record_loss(disk: &dyn Disk, path: &Path, position: PhysicalOffset
 }
 
 /// Returns whether a lost message lies at or after `log_start`.
-pub(super) fn has_loss_from(disk: &dyn Disk, path: &Path, log_start: PhysicalOffset) -> Result<bool, Error> {
+pub(super) fn has_loss_at_or_after(disk: &dyn Disk, path: &Path, log_start: PhysicalOffset) -> Result<bool, Error> {
     Ok(read(disk, path)?.range(log_start..).next().is_some())
 }
 

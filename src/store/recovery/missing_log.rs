@@ -38,7 +38,7 @@ pub fn check_log(disk: &dyn Disk, store: &StoreOptions) -> Result<(), Error> {
 fn checkpoint_has_messages(disk: &dyn Disk, store: &StoreOptions) -> Result<bool, Error> {
     let checkpoint = Checkpoint::load(disk, &store.checkpoint())?;
     Ok(checkpoint.queues_position.0 > 0
-        && checkpoint.extension.is_none_or(|extension| extension.message_count != Some(0)))
+        && checkpoint.extension.is_none_or(|extension| extension.max_offset_sum != Some(0)))
 }
 
 /// Returns whether any consume queue file has an entry. After the log was truncated to its start, the files still exist

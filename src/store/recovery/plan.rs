@@ -14,7 +14,7 @@ pub(super) struct DiskState {
     /// Whether the machine went down too, so that unsynced data may be partly lost.
     pub(super) power_lost: bool,
     /// The log is known to have been durable below this position.
-    pub(super) durable: PhysicalOffset,
+    pub(super) durable_end: PhysicalOffset,
     /// Start of the oldest log file.
     pub(super) log_start: i64,
     /// End of the newest log file; equal to `log_start` if there is none.
@@ -56,7 +56,7 @@ pub(super) struct Plan {
     /// The log is replayed from here. Queue entries that point at or after this position are rebuilt from the log.
     pub(super) start: PhysicalOffset,
     /// The sum of max offsets that the queues must have below `start`. A different sum reveals a lost queue directory.
-    pub(super) expected_messages: Option<i64>,
+    pub(super) expected_offset_sum: Option<i64>,
     /// Whether there is no commit log, in which case the queues and the index are deleted.
     pub(super) is_log_empty: bool,
 }
@@ -67,36 +67,36 @@ pub(super) struct Plan {
 /// 1 GiB.
 pub(super) fn plan(disk_state: &DiskState) -> Plan {
     let position = disk_state.checkpoint.queues_position;
-    let from = |start: i64| Plan { start: PhysicalOffset(start), expected_messages: None, is_log_empty: false };
+    let plan_from = |start: i64| Plan { start: PhysicalOffset(start), expected_offset_sum: None, is_log_empty: false };
     if disk_state.log_start == disk_state.files_end {
-        return Plan { is_log_empty: true, ..from(disk_state.log_start) };
+        return Plan { is_log_empty: true, ..plan_from(disk_state.log_start) };
     }
     if !disk_state.has_queues {
-        return from(disk_state.log_start);
+        return plan_from(disk_state.log_start);
     }
     match (disk_state.at_checkpoint, disk_state.checkpoint.extension) {
         // The checkpoint extension guarantees that the position is the start of a record or the end of the log.
         (AtCheckpoint::Record | AtCheckpoint::Unknown, Some(extension)) => {
-            Plan { expected_messages: extension.message_count, ..from(position.0) }
+            Plan { expected_offset_sum: extension.max_offset_sum, ..plan_from(position.0) }
         }
-        (AtCheckpoint::Record, None) => from(position.0),
-        (AtCheckpoint::Unknown, None) => from(segment_before(disk_state, position)),
+        (AtCheckpoint::Record, None) => plan_from(position.0),
+        (AtCheckpoint::Unknown, None) => plan_from(segment_before(disk_state, position)),
         (AtCheckpoint::Outside, _) => match disk_state.max_queued_position {
-            Some(newest) => from(segment_before(disk_state, newest + 1)),
-            None => from(segment_by_time(disk_state)),
+            Some(newest) => plan_from(segment_before(disk_state, newest + 1)),
+            None => plan_from(segment_by_time(disk_state)),
         },
     }
 }
 
 /// Returns a plan that replays the whole log.
 pub(super) fn rebuild(disk_state: &DiskState) -> Plan {
-    Plan { start: PhysicalOffset(disk_state.log_start), expected_messages: None, is_log_empty: false }
+    Plan { start: PhysicalOffset(disk_state.log_start), expected_offset_sum: None, is_log_empty: false }
 }
 
 /// Returns the start of the file that holds the byte before `position`.
 fn segment_before(disk_state: &DiskState, position: PhysicalOffset) -> i64 {
-    let before = (position.0 - 1).max(disk_state.log_start);
-    before - before.rem_euclid(disk_state.segment_bytes)
+    let previous_byte = (position.0 - 1).max(disk_state.log_start);
+    previous_byte - previous_byte.rem_euclid(disk_state.segment_bytes)
 }
 
 /// Returns the start of the newest file whose first message has a flushed queue entry. It goes by store time, because
@@ -116,14 +116,15 @@ mod tests {
     /// Describes a crashed store with three log files of 100 bytes, the oldest of which starts at 100. `position` is
     /// the checkpoint's position. `max_offset_sum` is the value in its extension, or `None` for a Java checkpoint
     /// without one.
-    fn disk_state(position: i64, messages: Option<i64>, at_checkpoint: AtCheckpoint) -> DiskState {
+    fn disk_state(position: i64, max_offset_sum: Option<i64>, at_checkpoint: AtCheckpoint) -> DiskState {
         let queues_position = PhysicalOffset(position);
-        let extension = messages.map(|messages| CheckpointExtension { message_count: Some(messages) });
+        let extension =
+            max_offset_sum.map(|max_offset_sum| CheckpointExtension { max_offset_sum: Some(max_offset_sum) });
         let checkpoint = Checkpoint { queues_position, extension, queues_time: Millis(50), ..Checkpoint::default() };
         DiskState {
             crashed: true,
             power_lost: false,
-            durable: queues_position,
+            durable_end: queues_position,
             log_start: 100,
             files_end: 400,
             segment_bytes: 100,
@@ -135,10 +136,10 @@ mod tests {
         }
     }
 
-    fn check(disk_state: &DiskState, start: i64, expected_messages: Option<i64>) {
+    fn check(disk_state: &DiskState, start: i64, expected_offset_sum: Option<i64>) {
         assert_eq!(
             plan(disk_state),
-            Plan { start: PhysicalOffset(start), expected_messages, is_log_empty: false },
+            Plan { start: PhysicalOffset(start), expected_offset_sum, is_log_empty: false },
             "{disk_state:?}"
         );
     }
@@ -184,6 +185,6 @@ mod tests {
     #[test]
     fn the_plan_is_empty_without_a_log() {
         let empty = DiskState { log_start: 0, files_end: 0, ..disk_state(250, None, AtCheckpoint::Outside) };
-        assert_eq!(plan(&empty), Plan { start: PhysicalOffset(0), expected_messages: None, is_log_empty: true });
+        assert_eq!(plan(&empty), Plan { start: PhysicalOffset(0), expected_offset_sum: None, is_log_empty: true });
     }
 }

@@ -54,7 +54,7 @@ pub(super) type ExpectedOffsets = BTreeMap<(String, QueueId), (i64, bool)>;
 impl Recovery<'_> {
     /// Checks the queue offset of a record that the DLedger group is not known to have committed. Dispatch will trust
     /// the offset later, and a corrupt one would make the queue drop all its older messages.
-    pub(super) fn check_uncommitted_offset(
+    pub(super) fn check_and_repair_uncommitted_offset(
         &mut self,
         record: &RecordView<'_>,
         next: &mut ExpectedOffsets,
@@ -74,7 +74,7 @@ impl Recovery<'_> {
             && found.0 != expected
             && (found.0 != 0 || expected.count_ones() == 1 && self.next_queue_offset(record)? == Some(expected + 1));
         if is_suspect
-            && self.check_offset(record, &QueueGap { topic: topic.to_owned(), queue, expected, found })?
+            && self.check_and_repair_offset(record, &QueueGap { topic: topic.to_owned(), queue, expected, found })?
                 == OffsetCheck::Repaired
         {
             return Ok(OffsetCheck::Repaired);
@@ -86,10 +86,11 @@ impl Recovery<'_> {
     /// Returns whether a flipped bit explains the gap. A DLedger log that has lost no record has no offset gaps, except
     /// for a gap of one where a message's topic or queue id is corrupt.
     fn is_bit_flip(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
-        let (differing, lost) = (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
-        let is_possible = self.committed.is_some() && differing.count_ones() == 1 && differing != 1;
+        let (differing_bits, lost_messages_path) =
+            (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
+        let is_possible = self.committed.is_some() && differing_bits.count_ones() == 1 && differing_bits != 1;
         Ok(is_possible
-            && !lost_messages::has_loss_from(self.disk, &lost, PhysicalOffset(0))?
+            && !lost_messages::has_loss_at_or_after(self.disk, &lost_messages_path, PhysicalOffset(0))?
             && !self.has_filler(gap, position)?)
     }
 
@@ -112,9 +113,13 @@ impl Recovery<'_> {
     /// decides. If it continues from the found offset, that offset is valid. If it has the expected offset plus one,
     /// only this record's offset is corrupt. If it has the expected offset itself, this record's topic or queue id is
     /// corrupt, and its message is lost.
-    pub(super) fn check_offset(&mut self, record: &RecordView<'_>, gap: &QueueGap) -> Result<OffsetCheck, Error> {
-        self.suspect_offsets += 1;
-        if self.suspect_offsets > SUSPECT_OFFSETS_MAX {
+    pub(super) fn check_and_repair_offset(
+        &mut self,
+        record: &RecordView<'_>,
+        gap: &QueueGap,
+    ) -> Result<OffsetCheck, Error> {
+        self.suspect_offset_count += 1;
+        if self.suspect_offset_count > SUSPECT_OFFSETS_MAX {
             return Ok(OffsetCheck::Valid);
         }
         let position = record.physical_offset;
@@ -191,7 +196,7 @@ impl Recovery<'_> {
         }
         let framed_end = self.framed_end(position)?;
         let Some(next) = framed_end.or(next_valid).or_else(|| self.checkpoint_after(position)) else {
-            let durable = self.disk_state.durable;
+            let durable = self.disk_state.durable_end;
             if position < durable {
                 let path = self.shared.log.path_of(self.shared.log.base_of(position));
                 tracing::error!(path = %path.display(), %position, %durable, "truncating the commit log here: no valid record follows, so flushed data is lost");
@@ -204,7 +209,7 @@ impl Recovery<'_> {
 
     /// Returns whether a power loss may have left the data at `position` partly written.
     pub(super) fn may_be_torn(&self, position: PhysicalOffset) -> bool {
-        self.disk_state.power_lost && position >= self.disk_state.durable
+        self.disk_state.power_lost && position >= self.disk_state.durable_end
     }
 
     /// Returns whether the record at `position` has a sector of only zeros.

@@ -28,7 +28,7 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
     let mut disk_state = DiskState {
         crashed: disk.exists(&store.abort()),
         power_lost: super::has_lost_power(options, disk)?,
-        durable: durable_offset::load(disk, &durable_offset::path(store))?.max(checkpoint.queues_position),
+        durable_end: durable_offset::load(disk, &durable_offset::path(store))?.max(checkpoint.queues_position),
         log_start: segments.first().copied().unwrap_or(0),
         files_end: segments.last().map_or(0, |last| last + options.segment_bytes()),
         segment_bytes: options.segment_bytes(),
@@ -109,15 +109,15 @@ fn at_checkpoint(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -
 
 /// Reads up to `HEADER_BYTES` at `position`, stopping at the end of the file.
 fn read_header(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -> Result<Vec<u8>, Error> {
-    let segment = options.segment_bytes();
-    let file_offset = position.0.rem_euclid(segment);
+    let segment_bytes = options.segment_bytes();
+    let file_offset = position.0.rem_euclid(segment_bytes);
     let base = position.0 - file_offset;
     let path = options.store.commit_log.join(layout::offset_name(base));
     if !disk.exists(&path) {
         return Ok(Vec::new());
     }
     let file = disk.open(&path, OpenMode::Existing).map_err(Error::io("open", &path))?;
-    let len = usize::try_from(segment - file_offset).unwrap_or(HEADER_BYTES).min(HEADER_BYTES);
+    let len = usize::try_from(segment_bytes - file_offset).unwrap_or(HEADER_BYTES).min(HEADER_BYTES);
     let mut bytes = vec![0; len];
     file.read_exact_at(file_offset.unsigned_abs(), &mut bytes).map_err(Error::io("read", &path))?;
     Ok(bytes)

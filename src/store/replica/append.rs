@@ -90,7 +90,7 @@ impl ReplicaStream {
 
     /// Takes the next chunk from `bytes`, which must start at [`ReplicaStream::received`]. Returns `None` once all
     /// bytes are consumed. Corrupt data is rejected the first time, and repaired if the master sends it again.
-    pub(crate) fn next(&mut self, bytes: &mut Bytes) -> Result<Option<ReplicatedChunk>, AppendError> {
+    pub(crate) fn next_chunk(&mut self, bytes: &mut Bytes) -> Result<Option<ReplicatedChunk>, AppendError> {
         if self.corrupt_region.is_none() {
             match self.next_complete(bytes) {
                 Err(AppendError::Corrupt { position, reason }) => {
@@ -144,7 +144,7 @@ impl ReplicaStream {
                     return Ok(Some(self.take_chunk(bytes.split_to(complete))));
                 }
             }
-            let missing = self.bytes_needed()? - self.partial.len();
+            let missing = self.parse_partial_header()? - self.partial.len();
             if self.in_padding {
                 continue;
             }
@@ -217,7 +217,7 @@ impl ReplicaStream {
 
     /// Returns how many bytes `partial` needs for the next parsing step: first a header, then the whole record. Sets
     /// `in_padding` if the header is the blank that ends the file.
-    fn bytes_needed(&mut self) -> Result<usize, AppendError> {
+    fn parse_partial_header(&mut self) -> Result<usize, AppendError> {
         let remaining_in_file = self.remaining_in_file();
         match RecordHeader::parse(&self.partial) {
             Err(RecordError::NeedMore { needed, .. }) if needed <= remaining_in_file => Ok(needed),
@@ -265,13 +265,13 @@ impl Store {
         mut bytes: Bytes,
         now: Millis,
     ) -> Result<PhysicalOffset, AppendError> {
-        if let Some(refusal) = self.check_raw_append() {
+        if let Some(refusal) = self.raw_append_rejection() {
             return Err(refusal);
         }
         self.seek_to(at)?;
         let outcome = loop {
             let Role::Following { stream, .. } = &mut self.role else { break Err(AppendError::NotFollowing) };
-            match stream.next(&mut bytes).map(|chunk| chunk.ok_or(stream.received())) {
+            match stream.next_chunk(&mut bytes).map(|chunk| chunk.ok_or(stream.received())) {
                 Ok(Ok(chunk)) => {
                     if let Err(error) = self.write_chunk(chunk, now) {
                         break Err(error);
@@ -287,7 +287,7 @@ impl Store {
         outcome
     }
 
-    fn check_raw_append(&self) -> Option<AppendError> {
+    fn raw_append_rejection(&self) -> Option<AppendError> {
         match self.role {
             Role::Following { promotion: Promotion::NotRequested, .. } if self.is_truncating() => {
                 Some(AppendError::Busy)
@@ -411,12 +411,12 @@ mod tests {
 
     /// Feeds `log` to a stream, cycling through the frame lengths in `frames`. Returns the bytes that a replica would
     /// write, and the stream.
-    fn replicate(log: &[u8], frames: &[usize]) -> (Vec<u8>, ReplicaStream) {
+    fn replicate(log: &[u8], frame_lens: &[usize]) -> (Vec<u8>, ReplicaStream) {
         let (mut stream, mut copied, mut rest) = (stream(), Vec::new(), log);
-        for len in frames.iter().cycle() {
+        for len in frame_lens.iter().cycle() {
             let (frame, later) = rest.split_at(*len.min(&rest.len()));
             let mut frame = Bytes::copy_from_slice(frame);
-            while let Some(chunk) = stream.next(&mut frame).unwrap() {
+            while let Some(chunk) = stream.next_chunk(&mut frame).unwrap() {
                 assert_eq!(chunk.start, START + copied.len() as i64);
                 copied.extend_from_slice(&chunk.bytes);
                 if chunk.ends_file {
@@ -463,7 +463,7 @@ mod tests {
             let mut stream = stream();
             let corruption = bytes.chunks(frame).find_map(|frame| {
                 let mut frame = Bytes::copy_from_slice(frame);
-                std::iter::from_fn(|| stream.next(&mut frame).transpose()).find_map(Result::err)
+                std::iter::from_fn(|| stream.next_chunk(&mut frame).transpose()).find_map(Result::err)
             });
             let expected = AppendError::Corrupt { position: PhysicalOffset(position), reason: reason.to_owned() };
             assert_eq!(corruption, Some(expected), "frames of {frame}");

@@ -118,7 +118,7 @@ impl Store {
 
     /// Starts the next job of a requested truncation once no other job is running, and returns its work. No other job
     /// starts until the truncation is done.
-    pub(in crate::store) fn truncation_work(&mut self) -> Option<Work> {
+    pub(in crate::store) fn start_truncation_work(&mut self) -> Option<Work> {
         if !self.is_idle() {
             return None;
         }
@@ -237,7 +237,7 @@ fn lower_checkpoint(
         return Ok(checkpoint);
     }
     let lowered =
-        Checkpoint { extension: Some(CheckpointExtension { message_count: None }), ..checkpoint.lowered_to(end) };
+        Checkpoint { extension: Some(CheckpointExtension { max_offset_sum: None }), ..checkpoint.lowered_to(end) };
     lowered.save(disk, &shared.options.store.checkpoint())?;
     Ok(lowered)
 }

@@ -50,7 +50,7 @@ impl Admission {
                 ));
             }
         }
-        if shared.queues.created_count() >= self.queue_limits.refuse_at && priority() == Priority::Send {
+        if shared.queues.created_count() >= self.queue_limits.refuse_at_queue_count && priority() == Priority::Send {
             let mut needs_queue = false;
             entry.for_each_record(|record| needs_queue |= needs_new_queue(shared, record));
             if needs_queue {
@@ -109,7 +109,7 @@ impl Store {
     /// before the check.
     pub(super) fn update_queue_limits(&mut self, inodes: Option<Inodes>, queues_on_disk: u64) {
         let limits = QueueLimits::new(inodes, self.shared.settings().retention.disk_warning_percent, queues_on_disk);
-        let lacks_inodes = self.shared.queues.created_count() >= limits.refuse_at;
+        let lacks_inodes = self.shared.queues.created_count() >= limits.refuse_at_queue_count;
         let root = self.shared.options.store.root.display();
         match (self.admission.lacks_inodes, inodes.filter(|_| lacks_inodes)) {
             (false, Some(Inodes { total, available })) => tracing::warn!(
@@ -132,8 +132,8 @@ impl Store {
         if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.sends_until {
             self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK)), &mut Vec::new());
         }
-        if self.shared.queues.created_count() >= self.admission.queue_limits.checkpoint_at {
-            self.admission.queue_limits.checkpoint_at = u64::MAX;
+        if self.shared.queues.created_count() >= self.admission.queue_limits.checkpoint_at_queue_count {
+            self.admission.queue_limits.checkpoint_at_queue_count = u64::MAX;
             self.maintenance.request_checkpoint_and_disk_check();
         }
     }

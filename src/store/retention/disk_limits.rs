@@ -22,7 +22,7 @@ use crate::protocol::ids::PhysicalOffset;
 
 /// Disk usage is checked again whenever the log has grown by the disk size divided by this number. Other brokers may
 /// write to the same disk.
-const CHECKS_PER_DISK: u64 = 200;
+const CHECK_INTERVAL_DIVISOR: u64 = 200;
 
 /// Minimum size of the headroom, in log files. One file is not enough, because copying a file's pending messages
 /// forward also writes records that mark the originals as done.
@@ -42,7 +42,7 @@ const INODES_PER_QUEUE: u64 = 3;
 
 /// New queues get their files as soon as they need the disk's inodes divided by this number in total. Other brokers on
 /// the disk then see those inodes as used.
-const INODE_BATCHES: u64 = 100;
+const INODE_BATCH_DIVISOR: u64 = 100;
 
 /// The priority of an append, which determines how full the disk may be for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,9 +102,9 @@ pub(crate) struct LogDisk {
 impl LogDisk {
     /// The bytes that stay free for copying pending work forward.
     fn headroom(&self) -> u64 {
-        let leader =
+        let leader_headroom =
             (HEADROOM_FILES * self.file_bytes).max(part_above_percent(self.space.total, self.warning_percent) / 2);
-        if self.is_leader { leader } else { leader / FOLLOWER_HEADROOM_DIVISOR }
+        if self.is_leader { leader_headroom } else { leader_headroom / FOLLOWER_HEADROOM_DIVISOR }
     }
 
     /// Whether nothing but the headroom is free.
@@ -118,8 +118,8 @@ impl LogDisk {
     }
 
     pub(crate) fn limits(&self, pending: PendingWork) -> ByteLimits {
-        let after = |bytes: u64| PhysicalOffset(self.written.0.saturating_add_unsigned(bytes));
-        let position_leaving_free = |free: u64| after(self.space.available.saturating_sub(free));
+        let position_after = |bytes: u64| PhysicalOffset(self.written.0.saturating_add_unsigned(bytes));
+        let position_leaving_free = |free: u64| position_after(self.space.available.saturating_sub(free));
         if self.space.total == 0 {
             return ByteLimits::default();
         }
@@ -130,7 +130,7 @@ impl LogDisk {
                 self.headroom().min(self.space.available / 2).max(self.file_bytes * MIN_FREE_PERCENT_OF_FILE / 100),
             ),
         };
-        let check_at = after((self.space.total / CHECKS_PER_DISK).max(1));
+        let check_at = position_after((self.space.total / CHECK_INTERVAL_DIVISOR).max(1));
         ByteLimits {
             // Usage exactly at the warning level does not yet exceed it, hence the one byte.
             sends_until: position_leaving_free(
@@ -147,14 +147,14 @@ impl LogDisk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueueLimits {
     /// No send may create a queue once there are this many.
-    pub(super) refuse_at: u64,
+    pub(super) refuse_at_queue_count: u64,
     /// At this count, the queues are written to disk and disk usage is checked again.
-    pub(super) checkpoint_at: u64,
+    pub(super) checkpoint_at_queue_count: u64,
 }
 
 impl Default for QueueLimits {
     fn default() -> QueueLimits {
-        QueueLimits { refuse_at: u64::MAX, checkpoint_at: u64::MAX }
+        QueueLimits { refuse_at_queue_count: u64::MAX, checkpoint_at_queue_count: u64::MAX }
     }
 }
 
@@ -163,8 +163,11 @@ impl QueueLimits {
     pub(crate) fn new(inodes: Option<Inodes>, warning_percent: u8, queues_on_disk: u64) -> QueueLimits {
         let Some(Inodes { total, available }) = inodes else { return QueueLimits::default() };
         let allowed = available.saturating_sub(part_above_percent(total, warning_percent)) / INODES_PER_QUEUE;
-        let batch = (total / INODE_BATCHES / INODES_PER_QUEUE).min(allowed / 2).max(1);
-        QueueLimits { refuse_at: queues_on_disk + allowed, checkpoint_at: queues_on_disk + batch }
+        let batch = (total / INODE_BATCH_DIVISOR / INODES_PER_QUEUE).min(allowed / 2).max(1);
+        QueueLimits {
+            refuse_at_queue_count: queues_on_disk + allowed,
+            checkpoint_at_queue_count: queues_on_disk + batch,
+        }
     }
 }
 
@@ -219,13 +222,13 @@ mod tests {
     fn a_file_system_that_reports_no_size_or_no_inodes_sets_no_limit() {
         let unknown = LogDisk { space: DiskSpace { total: 0, available: 0 }, ..disk(0, 100, true) };
         assert_eq!(unknown.limits(PendingWork::Waits), ByteLimits::default());
-        assert_eq!(QueueLimits::new(None, 90, 7).refuse_at, u64::MAX);
+        assert_eq!(QueueLimits::new(None, 90, 7).refuse_at_queue_count, u64::MAX);
     }
 
     #[test]
     fn new_queues_may_use_the_inodes_below_the_warning_level() {
         let limits = |available| QueueLimits::new(Some(Inodes { total: 3_000, available }), 90, 7);
-        assert_eq!(limits(900), QueueLimits { refuse_at: 207, checkpoint_at: 17 });
-        assert_eq!(limits(300), QueueLimits { refuse_at: 7, checkpoint_at: 8 });
+        assert_eq!(limits(900), QueueLimits { refuse_at_queue_count: 207, checkpoint_at_queue_count: 17 });
+        assert_eq!(limits(300), QueueLimits { refuse_at_queue_count: 7, checkpoint_at_queue_count: 8 });
     }
 }

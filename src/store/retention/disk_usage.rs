@@ -26,7 +26,7 @@ pub struct Backlog {
 /// The state of the store when a disk usage check begins.
 #[derive(Debug)]
 pub(crate) struct DiskCheckInput {
-    pub(crate) at: Moment,
+    pub(crate) started_at: Moment,
     pub(crate) written: PhysicalOffset,
     /// How many of the queues created since the store was opened have their files.
     pub(super) queues_on_disk: u64,
@@ -41,8 +41,8 @@ pub(crate) struct DiskReport {
     pub(super) inodes: Option<Inodes>,
     /// No unresolved half message lies before this position. The field `oldest_delayed_position` is the same bound for
     /// undelivered delay level messages.
-    pub(super) half_message: Option<PhysicalOffset>,
-    pub(crate) delayed: Option<PhysicalOffset>,
+    pub(super) oldest_half_position: Option<PhysicalOffset>,
+    pub(crate) oldest_delayed_position: Option<PhysicalOffset>,
 }
 
 pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput) -> Result<DiskReport, Error> {
@@ -63,9 +63,9 @@ pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput
         // Some network file systems always report that no inode is free. Ignore such a report if a file can still be
         // created.
         inodes: inodes.filter(|inodes| inodes.available > 0 || !can_create_file(disk, queues)),
-        half_message: half_message
+        oldest_half_position: half_message
             .and_then(|offset| oldest_pending_position(shared, TRANSACTION_HALF, QueueId(0), offset)),
-        delayed: delay_levels
+        oldest_delayed_position: delay_levels
             .iter()
             .filter_map(|(queue, offset)| oldest_pending_position(shared, SCHEDULE, *queue, *offset))
             .min(),

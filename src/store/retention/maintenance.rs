@@ -59,7 +59,7 @@ const COPY_PAUSE_CHECKS: i64 = 60;
 /// Tracks data that is buffered, written but not yet fsynced, or waiting to be deleted.
 pub(crate) struct Maintenance {
     /// Whether a job that writes or deletes queue and index files is running.
-    pub(crate) running: bool,
+    pub(crate) is_job_running: bool,
     pub(crate) is_checking_disk: bool,
     /// Whether log files are chosen for deletion but still exist. A disk usage check would count their space as used
     /// and delete more.
@@ -99,7 +99,7 @@ pub(crate) struct Maintenance {
     unsynced_index: BTreeSet<u64>,
     /// Queues whose files hold stale entries. These must be erased before the checkpoint passes the record that made
     /// them stale.
-    pub(crate) shortened: Vec<Arc<Queue>>,
+    pub(crate) queues_to_trim: Vec<Arc<Queue>>,
     /// Queues whose stale entries a job is erasing. They stay here until the job has succeeded.
     being_trimmed: Vec<Arc<Queue>>,
     pub(crate) topics_to_delete: Vec<String>,
@@ -113,7 +113,7 @@ pub(crate) struct Maintenance {
     pub(crate) is_scanning_offsets: bool,
     /// Start position of the last log file that a job was asked to create ahead of time. There is no second attempt: if
     /// the job failed, the append that needs the file creates it.
-    pub(crate) segment_failed: Option<i64>,
+    pub(crate) attempted_segment: Option<i64>,
 }
 
 /// The sum of all queues' max offsets when the log was dispatched up to `position`. A checkpoint stores it, so that
@@ -121,7 +121,7 @@ pub(crate) struct Maintenance {
 #[derive(Clone, Copy, Debug)]
 struct QueueTotals {
     position: PhysicalOffset,
-    messages: i64,
+    max_offset_sum: i64,
     /// Number of topic removals at that time. A later removal invalidates `max_offset_sum`.
     removals: u64,
 }
@@ -139,7 +139,7 @@ impl Maintenance {
         let tail_units = shared.queues.units_in_memory();
         let rebuilt = tail_units > 0 || !unsynced_files.is_empty();
         let mut maintenance = Maintenance {
-            running: false,
+            is_job_running: false,
             is_checking_disk: false,
             is_deleting: false,
             tail_units,
@@ -168,14 +168,14 @@ impl Maintenance {
             checkpoint_target: None,
             unsynced_files: BTreeMap::new(),
             unsynced_index: unsynced_index.into_iter().collect(),
-            shortened: Vec::new(),
+            queues_to_trim: Vec::new(),
             being_trimmed: Vec::new(),
             topics_to_delete: Vec::new(),
             ends_to_save: None,
             segments_to_delete: Vec::new(),
             creating_segment: None,
             is_scanning_offsets: false,
-            segment_failed: None,
+            attempted_segment: None,
         };
         maintenance.note_unsynced(unsynced_files.into_iter());
         maintenance
@@ -187,7 +187,7 @@ impl Maintenance {
     }
 
     fn being_trimmed(&mut self) -> Vec<Arc<Queue>> {
-        self.being_trimmed.append(&mut self.shortened);
+        self.being_trimmed.append(&mut self.queues_to_trim);
         self.being_trimmed.sort_by_key(|queue| queue.serial);
         self.being_trimmed.dedup_by_key(|queue| queue.serial);
         self.being_trimmed.retain(|queue| !queue.is_deleted());
@@ -203,7 +203,7 @@ impl Maintenance {
         self.unsynced_files.retain(|(_, unit), file| file.queue.uses_file(*unit));
         self.unsynced_index.retain(|name| !result.index_deleted.contains(name));
         self.unsynced_index.extend(result.index_changed.iter());
-        self.segment_failed = None;
+        self.attempted_segment = None;
     }
 
     /// The checkpoint that is on disk.
@@ -224,7 +224,7 @@ impl Maintenance {
 impl Store {
     /// Deletes expired log files now and during the next disk usage checks, regardless of the hour (request code 329).
     /// As with normal retention, unexpired files are kept.
-    pub fn delete_expired(&mut self) {
+    pub fn request_expired_deletion(&mut self) {
         self.maintenance.manual_checks_left = MANUAL_DELETE_CHECKS;
         self.maintenance.last_disk_check = None;
     }
@@ -253,27 +253,27 @@ impl Store {
         self.admission.byte_limits.check_at = PhysicalOffset(i64::MAX);
         self.maintenance.clock_jumps.observe(now, millis(self.shared.settings().retention.file_reserved));
         let (queues_on_disk, backlog) = (self.maintenance.queues_on_disk, self.maintenance.backlog.clone());
-        DiskCheckInput { at: now.steady, written: self.written(), queues_on_disk, backlog }
+        DiskCheckInput { started_at: now.steady, written: self.written(), queues_on_disk, backlog }
     }
 
     /// Deletes the queue and index files whose entries all point to deleted log files (request code 306). Retention
     /// does this only when it deletes log files itself. Unlike in Java, the newest file of a queue is kept, because the
     /// queue would otherwise restart at offset 0, below its consumer offsets.
-    pub fn clean_queues(&mut self) {
+    pub fn request_queue_cleanup(&mut self) {
         self.maintenance.is_queue_cleanup_requested = true;
     }
 
     /// Takes the next maintenance job that is due. Deletions come before writes, so that the files of a recreated topic
     /// are not deleted.
-    pub(in crate::store) fn maintenance_work(&mut self, now: Now) -> Option<Work> {
-        if self.maintenance.running {
+    pub(in crate::store) fn take_maintenance_work(&mut self, now: Now) -> Option<Work> {
+        if self.maintenance.is_job_running {
             return None;
         }
         if !self.maintenance.topics_to_delete.is_empty() {
             let topics = std::mem::take(&mut self.maintenance.topics_to_delete);
             return Some(Work::DeleteTopics { topics, checkpoint: self.maintenance.checkpoint });
         }
-        if let Some(work) = self.save_ends_work() {
+        if let Some(work) = self.take_save_ends_work() {
             return Some(work);
         }
         let log_start = self.shared.log.start();
@@ -312,17 +312,17 @@ impl Store {
     }
 
     fn is_checkpoint_due(&self, now: Moment) -> bool {
-        let uncheckpointed = self.reput.dispatched() - self.maintenance.checkpoint.queues_position;
+        let uncheckpointed_bytes = self.reput.dispatched() - self.maintenance.checkpoint.queues_position;
         let interval = millis(self.shared.settings().flush.consume_queue_thorough_interval);
-        let due = self.exceeds_checkpoint_bytes(uncheckpointed)
+        let due = self.exceeds_checkpoint_bytes(uncheckpointed_bytes)
             || has_elapsed(now, self.maintenance.last_checkpoint, interval);
-        self.maintenance.is_checkpoint_requested || uncheckpointed > 0 && due
+        self.maintenance.is_checkpoint_requested || uncheckpointed_bytes > 0 && due
     }
 
-    fn exceeds_checkpoint_bytes(&self, uncheckpointed: i64) -> bool {
+    fn exceeds_checkpoint_bytes(&self, uncheckpointed_bytes: i64) -> bool {
         let by_queues = || self.shared.queues.dirty_upper_bound().saturating_mul(CHECKPOINT_BYTES_PER_QUEUE);
-        uncheckpointed >= CHECKPOINT_BYTES_MAX
-            || uncheckpointed >= CHECKPOINT_BYTES_MIN && uncheckpointed >= by_queues()
+        uncheckpointed_bytes >= CHECKPOINT_BYTES_MAX
+            || uncheckpointed_bytes >= CHECKPOINT_BYTES_MIN && uncheckpointed_bytes >= by_queues()
     }
 
     /// Fixes the position of the next checkpoint and requests a log flush up to it, since a checkpoint may cover only
@@ -338,7 +338,7 @@ impl Store {
 
     /// Returns when `Store::take_maintenance_work` next has time-triggered work.
     pub(crate) fn maintenance_deadline(&self) -> Option<Moment> {
-        if self.maintenance.running {
+        if self.maintenance.is_job_running {
             return None;
         }
         let tails =
@@ -370,7 +370,7 @@ impl Store {
                 // Clone the lists, because all these files still need an fsync if the job fails.
                 queue_files: self.maintenance.unsynced_files.values().cloned().collect(),
                 index_files: self.maintenance.unsynced_index.iter().copied().collect(),
-                shortened: self.maintenance.being_trimmed(),
+                queues_to_trim: self.maintenance.being_trimmed(),
                 checkpoint: self.next_checkpoint(planned),
             }
         });
@@ -379,7 +379,11 @@ impl Store {
 
     fn queue_totals(&self) -> QueueTotals {
         let queues = &self.shared.queues;
-        QueueTotals { position: self.reput.dispatched(), messages: queues.message_count(), removals: queues.removals() }
+        QueueTotals {
+            position: self.reput.dispatched(),
+            max_offset_sum: queues.max_offset_sum(),
+            removals: queues.removal_count(),
+        }
     }
 
     /// Returns the checkpoint to save once everything dispatched so far is durable.
@@ -389,7 +393,7 @@ impl Store {
         // missing. All these positions are record boundaries.
         let flushed = self.flush.flushed();
         let is_valid =
-            |totals: &QueueTotals| totals.position <= flushed && totals.removals == self.shared.queues.removals();
+            |totals: &QueueTotals| totals.position <= flushed && totals.removals == self.shared.queues.removal_count();
         let totals =
             if self.reput.dispatched() <= flushed { Some(self.queue_totals()) } else { planned.filter(is_valid) };
         let position = totals.map_or(flushed, |totals| totals.position);
@@ -397,14 +401,14 @@ impl Store {
         // data.
         let confirmed = match self.shared.options.commits {
             Some(_) => self.flush.committed().min(self.flush.flushed()).0,
-            None => self.maintenance.checkpoint.confirmed,
+            None => self.maintenance.checkpoint.confirm_offset,
         };
         Checkpoint {
-            confirmed,
+            confirm_offset: confirmed,
             log_time: self.reput.newest_time(),
             queues_time: self.reput.newest_time(),
             queues_position: position,
-            extension: Some(CheckpointExtension { message_count: totals.map(|totals| totals.messages) }),
+            extension: Some(CheckpointExtension { max_offset_sum: totals.map(|totals| totals.max_offset_sum) }),
             ..self.maintenance.checkpoint
         }
     }
@@ -424,8 +428,8 @@ impl Store {
     }
 
     pub(in crate::store) fn on_tails_written(&mut self, written: TailsWritten, events: &mut Vec<Event>) {
-        self.maintenance.running = false;
-        self.maintenance.tail_units -= written.units;
+        self.maintenance.is_job_running = false;
+        self.maintenance.tail_units -= written.unit_count;
         self.maintenance.note_unsynced(written.files.into_iter().filter(|file| !file.queue.is_deleted()));
         if let Some(index) = written.index {
             self.maintenance.unsynced_index.extend(index.written_files.iter());
@@ -469,12 +473,12 @@ impl Store {
         let mut decision = policy::decide(retention, &segments, active_base, report.disks, now, is_manual);
         let disk = self.log_disk(report.disks.log, report.input.written);
         let blocked_until = self.exclude_pinned(report, &disk, &mut decision);
-        let is_copying = self.is_worth_copying(blocked_until, &disk, report.input.at);
+        let is_copying = self.advance_copy_pass(blocked_until, &disk, report.input.started_at);
         // On an almost full disk, the copies of another file may not fit until the files already copied forward are
         // deleted.
-        let has_space = !disk.is_exhausted() || decision.delete.is_empty();
-        let expiring = blocked_until.filter(|_| is_copying && has_space);
-        self.shared.expiring_before.store(expiring.unwrap_or_default().0, Ordering::Relaxed);
+        let has_space = !disk.is_exhausted() || decision.to_delete.is_empty();
+        let pinned_file_end = blocked_until.filter(|_| is_copying && has_space);
+        self.shared.expiring_before.store(pinned_file_end.unwrap_or_default().0, Ordering::Relaxed);
         // Delivering pending messages makes their old records deletable. That frees space only if forced cleaning then
         // deletes their files.
         let frees_space = disk.is_leader && retention.clean_forcibly && !decision.is_queue_disk_full();
@@ -492,7 +496,7 @@ impl Store {
         if !is_copying {
             self.maintenance.manual_checks_left = self.maintenance.manual_checks_left.saturating_sub(1);
         }
-        self.delete_segments(decision.delete);
+        self.schedule_segment_deletion(decision.to_delete);
     }
 
     /// Removes the files with pending work from the decision. Returns the end of the first such file.
@@ -504,9 +508,10 @@ impl Store {
     ) -> Option<PhysicalOffset> {
         // Delay levels must be shorter than the retention time (docs/operations/retention.md). Delayed messages
         // therefore need protection only from forced cleaning, which deletes unexpired files.
-        let delayed = report.delayed.filter(|_| decision.is_forced);
-        let from = [self.maintenance.pinned_from, report.half_message, delayed].into_iter().flatten().min();
-        if from.is_some()
+        let delayed = report.oldest_delayed_position.filter(|_| decision.is_forced);
+        let oldest_pinned =
+            [self.maintenance.pinned_from, report.oldest_half_position, delayed].into_iter().flatten().min();
+        if oldest_pinned.is_some()
             && disk.is_too_small()
             && !std::mem::replace(&mut self.maintenance.has_warned_disk_too_small, true)
         {
@@ -526,31 +531,31 @@ impl Store {
             false if is_low_on_space => DiskPressure::FollowerLow,
             _ => DiskPressure::None,
         };
-        self.maintenance.pins.set_oldest_pinned(from);
+        self.maintenance.pins.set_oldest_pinned(oldest_pinned);
         self.maintenance.pins.exclude_pinned(
-            &mut decision.delete,
+            &mut decision.to_delete,
             self.shared.log.segment_bytes(),
             pressure,
-            report.input.at,
+            report.input.started_at,
         )
     }
 
     /// Advances the pass that copies pending work forward, and returns whether a leader should now copy the work below
     /// `blocked_until`, the end of the first pinned file.
-    fn is_worth_copying(&mut self, blocked_until: Option<PhysicalOffset>, disk: &LogDisk, now: Moment) -> bool {
+    fn advance_copy_pass(&mut self, blocked_until: Option<PhysicalOffset>, disk: &LogDisk, now: Moment) -> bool {
         let interval = millis(self.shared.settings().retention.clean_interval);
         // Pause only briefly when there is no space for deliveries, because then only the next copy pass can free
         // space.
         let pause_millis =
             COPY_PAUSE_CHECKS * if disk.is_exhausted() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
-        let expiring = blocked_until.filter(|_| disk.is_leader);
+        let pinned_file_end = blocked_until.filter(|_| disk.is_leader);
         let (end, file_bytes) = (self.written(), self.shared.log.segment_bytes());
-        self.maintenance.pins.is_worth_copying(expiring, end, file_bytes, (now, pause_millis))
+        self.maintenance.pins.advance_copy_pass(pinned_file_end, end, file_bytes, (now, pause_millis))
     }
 
     /// Schedules the deletion of those candidate log files that the checkpoint covers, and requests a checkpoint for
     /// the rest.
-    fn delete_segments(&mut self, candidates: Vec<i64>) {
+    fn schedule_segment_deletion(&mut self, candidates: Vec<i64>) {
         let checkpointed_base = self.shared.log.base_of(self.maintenance.checkpoint.queues_position);
         let count = candidates.len();
         let segments = policy::limit_to_checkpointed(candidates, checkpointed_base, self.maintenance.is_out_of_space);
@@ -568,7 +573,7 @@ impl Store {
     /// Handles the end of a job that deletes the queues of topics. The returned checkpoint is the one on disk, even if
     /// the job failed.
     pub(crate) fn on_topics_deleted(&mut self, (checkpoint, result): (Checkpoint, Result<(), Error>)) {
-        self.maintenance.running = false;
+        self.maintenance.is_job_running = false;
         self.maintenance.is_checkpoint_requested = true;
         self.maintenance.checkpoint = checkpoint;
         if let Err(error) = result {
@@ -580,7 +585,7 @@ impl Store {
     pub(crate) fn forget_deleted_files(&mut self) {
         self.maintenance
             .unsynced_files
-            .retain(|(_, unit), file| file.queue.first_file().is_none_or(|first| first <= *unit));
+            .retain(|(_, unit), file| file.queue.first_file_start().is_none_or(|first| first <= *unit));
     }
 }
 

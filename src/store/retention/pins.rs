@@ -58,31 +58,31 @@ enum CopyPass {
 }
 
 impl RetentionPins {
-    pub(crate) fn set_oldest_pinned(&mut self, from: Option<PhysicalOffset>) {
-        if from != self.oldest_pinned {
-            (self.oldest_pinned, self.stall) = (from, None);
+    pub(crate) fn set_oldest_pinned(&mut self, oldest_pinned: Option<PhysicalOffset>) {
+        if oldest_pinned != self.oldest_pinned {
+            (self.oldest_pinned, self.stall) = (oldest_pinned, None);
         }
     }
 
     /// Starts, continues or ends the copy pass, and returns whether the pinned file should be copied forward now.
     /// `pinned_file_end` is the result of [`RetentionPins::exclude_pinned`]. After a full pass, copying pauses for
     /// `pause_millis` or until the log has grown by one file. A pause does not count as a stall.
-    pub(super) fn is_worth_copying(
+    pub(super) fn advance_copy_pass(
         &mut self,
-        expiring: Option<PhysicalOffset>,
-        end: PhysicalOffset,
+        pinned_file_end: Option<PhysicalOffset>,
+        log_end: PhysicalOffset,
         file_bytes: i64,
         (now, pause_millis): (Moment, i64),
     ) -> bool {
-        self.copy_pass = expiring.map(|expiring| match self.copy_pass {
-            Some(CopyPass::Running { until }) if expiring <= until => CopyPass::Running { until },
-            Some(CopyPass::Running { .. }) => CopyPass::Finished { at: end, since: now },
+        self.copy_pass = pinned_file_end.map(|pinned_file_end| match self.copy_pass {
+            Some(CopyPass::Running { until }) if pinned_file_end <= until => CopyPass::Running { until },
+            Some(CopyPass::Running { .. }) => CopyPass::Finished { at: log_end, since: now },
             Some(finished @ CopyPass::Finished { at, since })
-                if now.since(since) <= pause_millis && end - at < file_bytes =>
+                if now.since(since) <= pause_millis && log_end - at < file_bytes =>
             {
                 finished
             }
-            _ => CopyPass::Running { until: end },
+            _ => CopyPass::Running { until: log_end },
         });
         if !matches!(self.copy_pass, Some(CopyPass::Running { .. })) {
             self.stall = None;
@@ -113,7 +113,7 @@ impl RetentionPins {
             self.abandoned_until = PhysicalOffset(to_delete.last()? + file_bytes);
             return None;
         }
-        if self.has_stalled_too_long(from, pressure, now) {
+        if self.track_stall_and_check_timeout(from, pressure, now) {
             tracing::error!(%from, "the disk is still full: a file is deleted with pending messages that could not be copied forward");
             to_delete.truncate(unpinned_count + 1);
             return None;
@@ -123,19 +123,19 @@ impl RetentionPins {
         Some(end)
     }
 
-    fn has_stalled_too_long(&mut self, from: PhysicalOffset, pressure: DiskPressure, now: Moment) -> bool {
+    fn track_stall_and_check_timeout(&mut self, from: PhysicalOffset, pressure: DiskPressure, now: Moment) -> bool {
         if pressure != DiskPressure::Full {
             self.stall = None;
             return false;
         }
         let stall = self.stall.get_or_insert(Stall { since: now, is_reported: false });
-        let stalled = now.since(stall.since);
-        if stalled >= STALL_REPORT_MILLIS && !std::mem::replace(&mut stall.is_reported, true) {
-            let seconds_left = (STALL_MILLIS_MAX - stalled).max(0) / 1_000;
+        let stalled_millis = now.since(stall.since);
+        if stalled_millis >= STALL_REPORT_MILLIS && !std::mem::replace(&mut stall.is_reported, true) {
+            let seconds_left = (STALL_MILLIS_MAX - stalled_millis).max(0) / 1_000;
             tracing::error!(%from, seconds_left, "the disk is full and pending messages are not being copied forward; free some space, or their file \
                  will be deleted");
         }
-        self.stall.take_if(|_| stalled >= STALL_MILLIS_MAX).is_some()
+        self.stall.take_if(|_| stalled_millis >= STALL_MILLIS_MAX).is_some()
     }
 }
 
@@ -145,11 +145,16 @@ mod tests {
 
     /// Simulates a disk usage check at time `now` that wants to delete three files of 100 bytes, while the record at
     /// offset `oldest_pinned` is pinned. Returns how many it may delete, and the end of the pinned file.
-    fn check_disk(pins: &mut RetentionPins, from: i64, pressure: DiskPressure, now: i64) -> (usize, Option<i64>) {
+    fn check_disk(
+        pins: &mut RetentionPins,
+        oldest_pinned: i64,
+        pressure: DiskPressure,
+        now: i64,
+    ) -> (usize, Option<i64>) {
         let mut to_delete = vec![0, 100, 200];
-        pins.set_oldest_pinned(Some(PhysicalOffset(from)));
-        let expiring = pins.exclude_pinned(&mut to_delete, 100, pressure, Moment(now));
-        (to_delete.len(), expiring.map(|end| end.0))
+        pins.set_oldest_pinned(Some(PhysicalOffset(oldest_pinned)));
+        let pinned_file_end = pins.exclude_pinned(&mut to_delete, 100, pressure, Moment(now));
+        (to_delete.len(), pinned_file_end.map(|end| end.0))
     }
 
     #[test]

@@ -52,21 +52,22 @@ impl ClockJumps {
             .map_or(now.wall, |last_observed| last_observed.wall.plus(now.steady.since(last_observed.steady)));
         self.last_observed = Some(now);
         // A backward jump cancels earlier forward jumps, newest first.
-        let mut back = expected.since(now.wall);
-        while back > 0
+        let mut backward_millis = expected.since(now.wall);
+        while backward_millis > 0
             && let Some((before, after)) = self.forward.pop()
         {
-            let left = after.since(before) - back;
-            back = -left;
-            if left > 0 {
-                self.forward.push((before, before.plus(left)));
+            let remaining_millis = after.since(before) - backward_millis;
+            backward_millis = -remaining_millis;
+            if remaining_millis > 0 {
+                self.forward.push((before, before.plus(remaining_millis)));
             }
         }
         if now.wall.since(expected) > CLOCK_JUMP_MILLIS {
             self.forward.push((expected, now.wall));
         }
-        let old = self.forward.iter().take_while(|(_, after)| self.age(*after, now.wall) > reserved_millis).count();
-        self.forward.drain(..old);
+        let expired_jump_count =
+            self.forward.iter().take_while(|(_, after)| self.age(*after, now.wall) > reserved_millis).count();
+        self.forward.drain(..expired_jump_count);
     }
 
     /// Limits `now` to the wall time of the last sample, because a jump since then would not be known yet.
@@ -83,13 +84,13 @@ impl ClockJumps {
     /// ahead, and gets the age of the next newer file with a plausible date. Past dates are used as they are and do not
     /// affect other files, so a clock that was behind cannot make neighbouring files expire.
     fn ages(&self, segments: &[SegmentAge], now: Millis) -> Vec<i64> {
-        let mut newer = 0;
+        let mut newer_file_age = 0;
         let mut ages: Vec<i64> = Vec::with_capacity(segments.len());
         for segment in segments.iter().rev() {
             if segment.modified <= now {
-                newer = self.age(segment.modified, now);
+                newer_file_age = self.age(segment.modified, now);
             }
-            ages.push(newer);
+            ages.push(newer_file_age);
         }
         ages.reverse();
         ages
@@ -109,7 +110,7 @@ pub(crate) struct Disks {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionDecision {
     /// Start offsets of the files to delete, oldest first.
-    pub(crate) delete: Vec<i64>,
+    pub(crate) to_delete: Vec<i64>,
     /// Description of the disk that is above the warning level, if any. Writes are rejected until it has more space.
     pub(crate) full_disk: Option<&'static str>,
     /// Whether files are deleted because a disk is above `diskSpaceCleanForciblyRatio`.
@@ -149,19 +150,21 @@ pub(crate) fn decide(
         limit if queues_above(limit) => Some("disk of the consume queues and the index"),
         _ => None,
     };
-    let mut decision = RetentionDecision { delete: Vec::new(), full_disk: full, is_forced: false };
-    let mut left = log;
+    let mut decision = RetentionDecision { to_delete: Vec::new(), full_disk: full, is_forced: false };
+    let mut space_after_deletion = log;
     let deletable = segments.iter().zip(jumps.ages(segments, now)).filter(|(segment, _)| segment.base < active_base);
     for (segment, age) in deletable.take(options.delete_file_batch_max as usize) {
         let expired = age > millis(options.file_reserved);
         let limit = options.disk_clean_forcibly_percent;
-        let is_low_on_space = is_above(left, limit) || decision.delete.is_empty() && queues_above(limit);
+        let is_low_on_space =
+            is_above(space_after_deletion, limit) || decision.to_delete.is_empty() && queues_above(limit);
         if !(options.clean_forcibly && is_low_on_space || expired && (by_time || by_space)) {
             break;
         }
-        decision.delete.push(segment.base);
+        decision.to_delete.push(segment.base);
         decision.is_forced |= is_low_on_space;
-        left.available = left.available.saturating_add(segment.bytes).min(left.total);
+        space_after_deletion.available =
+            space_after_deletion.available.saturating_add(segment.bytes).min(space_after_deletion.total);
     }
     decision
 }
@@ -175,10 +178,14 @@ fn is_above(disk: DiskSpace, percent: u8) -> bool {
 /// durable. Otherwise a crash could lose state that the remaining log cannot restore, such as a queue's max offset.
 ///
 /// If the disk is too full to write a checkpoint (`is_out_of_space`), the oldest file is deleted anyway to make space.
-pub(crate) fn limit_to_checkpointed(mut delete: Vec<i64>, checkpointed_base: i64, is_out_of_space: bool) -> Vec<i64> {
-    let count = delete.iter().take_while(|base| **base < checkpointed_base).count();
-    delete.truncate(count.max(usize::from(is_out_of_space)));
-    delete
+pub(crate) fn limit_to_checkpointed(
+    mut to_delete: Vec<i64>,
+    checkpointed_base: i64,
+    is_out_of_space: bool,
+) -> Vec<i64> {
+    let count = to_delete.iter().take_while(|base| **base < checkpointed_base).count();
+    to_delete.truncate(count.max(usize::from(is_out_of_space)));
+    to_delete
 }
 
 /// The hour of the local day.
@@ -233,7 +240,7 @@ mod tests {
         let options = options(vec![if at_hour { hour } else { (hour + 1) % 24 }]);
         let decision =
             decide(&options, &segments(now.0), 500, used(used_percent * 100), (now, &ClockJumps::default()), is_manual);
-        let found = (&*decision.delete, decision.full_disk.is_some());
+        let found = (&*decision.to_delete, decision.full_disk.is_some());
         assert_eq!(found, (expected, disk_full), "hour {at_hour}, {used_percent} %");
     }
 
@@ -258,7 +265,7 @@ mod tests {
         let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentAge { modified: now, ..s }).collect();
         let decide = |bytes| {
             let decision = decide(&options(vec![]), &fresh, 500, used(bytes), (now, &ClockJumps::default()), false);
-            (decision.delete, decision.full_disk.is_some())
+            (decision.to_delete, decision.full_disk.is_some())
         };
         assert_eq!(decide(8_500), (vec![], false));
         assert_eq!(decide(8_550), (vec![0], false));
@@ -274,7 +281,7 @@ mod tests {
             let queues = Some(DiskSpace { total: 100, available: 100 - percent });
             let (disks, now) = (Disks { queues, ..used(5_000) }, (now, &ClockJumps::default()));
             let decision = decide(&options(vec![]), segments, 500, disks, now, false);
-            (decision.delete, decision.full_disk)
+            (decision.to_delete, decision.full_disk)
         };
         assert_eq!(decide(&segments(now.0), 75), (vec![], None));
         assert_eq!(decide(&segments(now.0), 76), (vec![0, 100, 200], None));
@@ -343,7 +350,7 @@ mod tests {
         let old: Vec<_> =
             segments(now.0).into_iter().map(|s| SegmentAge { modified: Millis(0), ..s }).skip(4).collect();
         let decide = |segments: &[SegmentAge], active_base| {
-            decide(&options(vec![]), segments, active_base, used(9_900), (now, &ClockJumps::default()), false).delete
+            decide(&options(vec![]), segments, active_base, used(9_900), (now, &ClockJumps::default()), false).to_delete
         };
         assert_eq!(decide(&old, 500), [400]);
         // The first file of an empty log has length 0 while it is being created. Deleting it would make every send

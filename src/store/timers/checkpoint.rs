@@ -112,9 +112,9 @@ fn java_progress(java: &TimerCheckpoint) -> TimerProgress {
 pub(super) struct TimerCheckpointFile {
     pub(super) java: TimerCheckpoint,
     /// The timer log was built from records that start below this commit log position.
-    pub(super) position: PhysicalOffset,
+    pub(super) commit_log_end: PhysicalOffset,
     /// Position of the oldest timer log unit that is not done.
-    pub(super) oldest: TimerLogOffset,
+    pub(super) oldest_pending: TimerLogOffset,
     /// `mappedFileSizeTimerLog` and `timerPrecisionMs` of the timer log; zeros if the timer log must be rebuilt.
     pub(super) format: [i64; 2],
     pub(super) external: TimerProgress,
@@ -130,7 +130,7 @@ impl TimerCheckpointFile {
         Ok(TimerCheckpointFile::decode(&bytes).unwrap_or_else(|| {
             let java = TimerCheckpoint::decode(&bytes).unwrap_or_default().0;
             TimerCheckpointFile { java, external: java_progress(&java), ..TimerCheckpointFile::default() }
-                .without_log(shared)
+                .without_timer_log(shared)
         }))
     }
 
@@ -145,8 +145,8 @@ impl TimerCheckpointFile {
         let exceptions = ProgressExceptions::decode(rest).unwrap_or_default();
         is_valid.then_some(TimerCheckpointFile {
             java,
-            position,
-            oldest,
+            commit_log_end: position,
+            oldest_pending: oldest,
             format,
             external: TimerProgress::decode(external)?,
             snapshot_checksum: snapshot,
@@ -156,7 +156,8 @@ impl TimerCheckpointFile {
 
     pub(super) fn save(&self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
         let (mut bytes, external) = (self.java.encode(), self.external.encode());
-        let fields = [self.position.0, self.oldest.0, self.format[0], self.format[1], external.len() as i64];
+        let fields =
+            [self.commit_log_end.0, self.oldest_pending.0, self.format[0], self.format[1], external.len() as i64];
         bytes.extend(fields.into_iter().flat_map(i64::to_be_bytes).chain(external));
         bytes.put_u32(crc32fast::hash(&bytes));
         bytes.put_u32(self.snapshot_checksum);
@@ -167,7 +168,7 @@ impl TimerCheckpointFile {
     }
 
     /// Returns the checkpoint to use when the timer log has to be rebuilt.
-    pub(super) fn without_log(mut self, shared: &Shared) -> TimerCheckpointFile {
+    pub(super) fn without_timer_log(mut self, shared: &Shared) -> TimerCheckpointFile {
         let end = shared.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default();
         self.external.limit(end);
         self.exceptions.escaped.limit(end);
@@ -201,7 +202,11 @@ pub(in crate::store) fn truncate(shared: &Shared, disk: &dyn Disk, end: Physical
     // later.
     let is_imported = checkpoint.external != TimerProgress::default()
         && !disk.exists(&shared.options.store.root.join(timer_log::DIR_NAME));
-    if checkpoint.position > end || is_imported { checkpoint.without_log(shared).save(shared, disk) } else { Ok(()) }
+    if checkpoint.commit_log_end > end || is_imported {
+        checkpoint.without_timer_log(shared).save(shared, disk)
+    } else {
+        Ok(())
+    }
 }
 
 fn path(shared: &Shared) -> PathBuf {

@@ -76,7 +76,7 @@ pub struct DueTimer {
 
 /// A [`DueBatch`] under construction.
 struct BatchBuilder {
-    due: DueBatch,
+    batch: DueBatch,
     /// Whether any unit was consumed, even if it was only skipped.
     has_progressed: bool,
     timers_left: usize,
@@ -92,7 +92,7 @@ impl BatchBuilder {
     fn add(&mut self, timer: Option<DueTimer>) {
         (self.has_progressed, self.timers_left) = (true, self.timers_left - 1);
         self.bytes_left = self.bytes_left.saturating_sub(timer.as_ref().map_or(0, |timer| timer.record.len()));
-        self.due.timers.extend(timer);
+        self.batch.timers.extend(timer);
     }
 }
 
@@ -107,7 +107,7 @@ pub(super) struct TickScan {
     timers_seen: usize,
     bookmarks: Vec<(TimerLogOffset, QueueOffset)>,
     /// Keys of the recalls in the slot.
-    recalled: HashSet<String>,
+    recalled_keys: HashSet<String>,
     /// Queue offset of the newest record of each message that Java has rolled.
     rolled: HashMap<(String, Millis), QueueOffset>,
 }
@@ -119,7 +119,7 @@ impl TickScan {
             next: Some(slot.last),
             timers_seen: 0,
             bookmarks: Vec::new(),
-            recalled: HashSet::new(),
+            recalled_keys: HashSet::new(),
             rolled: HashMap::new(),
         }
     }
@@ -131,7 +131,7 @@ impl TickScan {
         let topic = properties.topic.unwrap_or_default();
         if let Some(key) = properties.recalls {
             let key = key.strip_prefix(topic).and_then(|rest| rest.strip_prefix('+')).unwrap_or(key);
-            self.recalled.insert(format!("{topic}+{key}"));
+            self.recalled_keys.insert(format!("{topic}+{key}"));
         } else if let Some(key) = properties.unique_key {
             self.rolled.entry((format!("{topic}+{key}"), record.born_timestamp)).or_insert(record.queue_offset);
         }
@@ -139,7 +139,7 @@ impl TickScan {
 
     /// Returns whether a timer was recalled or replaced by a rolled record.
     fn cancels(&self, record: &[u8]) -> bool {
-        if self.recalled.is_empty() && self.rolled.is_empty() {
+        if self.recalled_keys.is_empty() && self.rolled.is_empty() {
             return false;
         }
         let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return false };
@@ -147,7 +147,7 @@ impl TickScan {
         let Some(key) = properties.topic.zip(properties.unique_key).map(|(topic, key)| format!("{topic}+{key}")) else {
             return false;
         };
-        self.recalled.contains(&key)
+        self.recalled_keys.contains(&key)
             || self.rolled.get(&(key, record.born_timestamp)).is_some_and(|newest| *newest != record.queue_offset)
     }
 }
@@ -157,23 +157,23 @@ impl Wheel {
     /// only one of the smallest gets the remaining capacity.
     pub(super) fn next_due_batch(&mut self, now: Millis, delivery: Delivery) -> Result<Option<DueBatch>, Error> {
         let Some(indexed_until) = self.indexed_until else { return Ok(None) };
-        let appends = delivery == Delivery::Append;
-        let available_bytes = if appends {
+        let is_appending = delivery == Delivery::Append;
+        let available_bytes = if is_appending {
             usize::try_from(self.view.bytes_available_for_pending()).unwrap_or(usize::MAX)
         } else {
             usize::MAX
         };
         let mut builder = BatchBuilder {
-            due: DueBatch {
+            batch: DueBatch {
                 delivery,
                 timers: Vec::new(),
                 progress_before: self.done.clone(),
                 progress: self.done.clone(),
                 has_lost_timers: false,
-                progress_topic_end: self.next_progress,
+                progress_topic_end: self.next_progress_offset,
             },
-            has_progressed: appends && self.has_unlogged(),
-            timers_left: if appends { APPENDS_MAX } else { ESCAPES_MAX },
+            has_progressed: is_appending && self.has_unlogged_progress(),
+            timers_left: if is_appending { APPENDS_MAX } else { ESCAPES_MAX },
             // Use only half of the space, since other appends may come before the batch.
             bytes_left: if available_bytes == 0 { BYTES_MAX } else { (available_bytes / 2).clamp(1, BYTES_MAX) },
             units_left: STEP_UNITS,
@@ -181,19 +181,19 @@ impl Wheel {
         // If the disk has no space for deliveries, the broker accepts only a batch that appends timers again so that
         // retention can delete their file.
         if let Some(before) = self.view.expiring_before().filter(|_| available_bytes == 0) {
-            self.take_expiring(before, &mut builder)?;
+            self.add_expiring(before, &mut builder)?;
             if builder.has_progressed {
-                return Ok(Some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.due }));
+                return Ok(Some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.batch }));
             }
         }
-        let bursts = self.take_ticks(indexed_until.min(now), &mut builder)?;
-        if let Some(before) = self.view.expiring_before().filter(|_| appends) {
-            self.take_expiring(before, &mut builder)?;
+        let bursts = self.add_due_ticks(indexed_until.min(now), &mut builder)?;
+        if let Some(before) = self.view.expiring_before().filter(|_| is_appending) {
+            self.add_expiring(before, &mut builder)?;
         }
-        if let Some((tick, slot)) = bursts.into_iter().min_by_key(|(_, slot)| slot.units.ilog10()) {
-            self.take_tick(tick, slot, &mut builder)?;
+        if let Some((tick, slot)) = bursts.into_iter().min_by_key(|(_, slot)| slot.unit_count.ilog10()) {
+            self.add_tick(tick, slot, &mut builder)?;
         }
-        Ok(builder.has_progressed.then_some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.due }))
+        Ok(builder.has_progressed.then_some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.batch }))
     }
 
     /// Drops the scans whose timers have all been delivered, here or by another broker.
@@ -205,55 +205,55 @@ impl Wheel {
     }
 
     /// Adds due ticks until the batch is full. Returns the bursts that were skipped.
-    fn take_ticks(&mut self, now: Millis, builder: &mut BatchBuilder) -> Result<Vec<(Tick, Slot)>, Error> {
+    fn add_due_ticks(&mut self, now: Millis, builder: &mut BatchBuilder) -> Result<Vec<(Tick, Slot)>, Error> {
         let (mut bursts, mut finished) = (Vec::new(), Tick::ALL.start..Tick::ALL.start);
         while bursts.len() < BURSTS_MAX
             && let Some((tick, slot)) = slots::next_pending(&self.slots, finished.end, &self.done)
             && tick.due_time(self.options.precision_millis) <= now
         {
-            if slot.units > BURST_UNITS {
-                builder.due.progress.raise(finished.start..tick, self.indexed);
+            if slot.unit_count > BURST_UNITS {
+                builder.batch.progress.raise(finished.start..tick, self.next_index_offset);
                 finished = tick.next()..tick.next();
                 bursts.push((tick, slot));
                 continue;
             }
-            self.take_tick(tick, slot, builder)?;
-            if slot.has_pending(tick, &builder.due.progress) {
+            self.add_tick(tick, slot, builder)?;
+            if slot.has_pending(tick, &builder.batch.progress) {
                 finished.end = tick;
                 break;
             }
             finished.end = tick.next();
-            builder.due.progress.raise(finished.clone(), self.indexed);
+            builder.batch.progress.raise(finished.clone(), self.next_index_offset);
             // A requeued recall must be back in the wheel before the slot of its timer is scanned.
-            if builder.due.timers.iter().any(|timer| timer.should_requeue) {
+            if builder.batch.timers.iter().any(|timer| timer.should_requeue) {
                 break;
             }
         }
-        builder.due.progress.raise(finished, self.indexed);
+        builder.batch.progress.raise(finished, self.next_index_offset);
         Ok(bursts)
     }
 
-    fn take_tick(&mut self, tick: Tick, slot: Slot, builder: &mut BatchBuilder) -> Result<(), Error> {
+    fn add_tick(&mut self, tick: Tick, slot: Slot, builder: &mut BatchBuilder) -> Result<(), Error> {
         let known = self.open.iter().position(|scan| scan.tick == tick);
         let mut scan = known.map_or_else(|| TickScan::new(tick, slot), |index| self.open.swap_remove(index));
         self.scan_chain(&mut scan, builder)?;
         while scan.next.is_none() && !builder.is_full() {
-            let mut below = builder.due.progress.done_below(tick);
-            let Some((bookmark, _)) = scan.bookmarks.iter().rfind(|(_, offset)| *offset >= below) else { break };
-            let mut units = self.read_chain_segment(tick, *bookmark, below)?;
+            let mut done_below = builder.batch.progress.done_below(tick);
+            let Some((bookmark, _)) = scan.bookmarks.iter().rfind(|(_, offset)| *offset >= done_below) else { break };
+            let mut units = self.read_chain_segment(tick, *bookmark, done_below)?;
             while !builder.is_full()
                 && let Some(unit) = units.pop()
             {
                 let record = if unit.is_recall && !unit.is_beyond_span {
                     None
                 } else {
-                    self.deliverable_record(&unit, builder.due.delivery)?
+                    self.deliverable_record(&unit, builder.batch.delivery)?
                 };
                 let record = record.filter(|record| unit.is_beyond_span || !scan.cancels(record));
                 builder.add(record.map(|record| DueTimer { record, should_requeue: unit.is_beyond_span }));
-                below = unit.offset + 1;
+                done_below = unit.offset + 1;
             }
-            builder.due.progress.raise(tick..tick.next(), below);
+            builder.batch.progress.raise(tick..tick.next(), done_below);
         }
         self.open.push(scan);
         Ok(())
@@ -287,12 +287,12 @@ impl Wheel {
         &mut self,
         tick: Tick,
         bookmark: TimerLogOffset,
-        below: QueueOffset,
+        done_below: QueueOffset,
     ) -> Result<Vec<TimerUnit>, Error> {
         let (mut units, mut next) = (Vec::new(), Some(bookmark));
         while let Some(position) = next {
             let unit = self.log.read_backward(position)?;
-            if unit.offset < below {
+            if unit.offset < done_below {
                 break;
             }
             units.extend(Some(unit).filter(|unit| unit.tick == tick));
@@ -303,23 +303,23 @@ impl Wheel {
 
     /// Adds the oldest timers and recalls whose records lie before `before` for requeueing, regardless of their due
     /// time.
-    fn take_expiring(&mut self, before: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
-        let (mut position, mut below) = (self.oldest, QueueOffset(0));
+    fn add_expiring(&mut self, before: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
+        let (mut position, mut done_below) = (self.oldest_pending, QueueOffset(0));
         while position < self.log.end() && !builder.is_full() && builder.units_left > 0 {
             let unit = self.log.read_forward(position)?;
             if unit.physical >= before || self.is_lingering_recall(&unit) {
                 break;
             }
-            if !builder.due.progress.covers(unit.tick, unit.offset) {
+            if !builder.batch.progress.covers(unit.tick, unit.offset) {
                 builder.add(
                     self.deliverable_record(&unit, Delivery::Append)?
                         .map(|record| DueTimer { record, should_requeue: true }),
                 );
             }
-            (position, below, builder.units_left) =
+            (position, done_below, builder.units_left) =
                 (self.log.next_position(position), unit.offset + 1, builder.units_left - 1);
         }
-        builder.due.progress.raise(Tick::ALL, below);
+        builder.batch.progress.raise(Tick::ALL, done_below);
         Ok(())
     }
 

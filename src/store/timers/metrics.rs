@@ -55,7 +55,7 @@ pub struct WheelMetrics {
     /// Time by which the oldest undelivered timer is overdue.
     pub dequeue_lag_millis: i64,
     /// Times of the slots that hold more timers than `timerCongestNumEachSlot`, in order.
-    pub congested: Vec<Millis>,
+    pub congested_slots: Vec<Millis>,
     /// The encoded response to request code 60 (timer checkpoint).
     pub checkpoint: Vec<u8>,
 }
@@ -88,7 +88,7 @@ impl WheelMetrics {
     /// Counts a unit added to the wheel. `is_new` is false for a unit reloaded from the timer log at startup.
     pub(super) fn on_enqueued(&mut self, unit: &TimerUnit, is_new: bool) {
         for timers in [&mut self.all, self.topics.entry(unit.topic_hash).or_default()] {
-            timers.waiting += weight(unit);
+            timers.waiting += waiting_weight(unit);
             if is_new {
                 let seconds = unit.tick.slot().since(unit.store_time).max(0).unsigned_abs() / 1_000;
                 timers.enqueued += 1;
@@ -100,7 +100,7 @@ impl WheelMetrics {
 
     pub(super) fn on_dequeued(&mut self, unit: &TimerUnit) {
         for timers in [&mut self.all, self.topics.entry(unit.topic_hash).or_default()] {
-            timers.waiting -= weight(unit);
+            timers.waiting -= waiting_weight(unit);
             timers.dequeued += 1;
         }
     }
@@ -116,21 +116,21 @@ impl WheelMetrics {
         if self.topics.len() > TOPICS_MAX {
             self.topics.retain(|_, timers| timers.waiting != 0);
         }
-        (self.sampled_at, self.due_within, self.congested) = (now, Default::default(), Vec::new());
+        (self.sampled_at, self.due_within, self.congested_slots) = (now, Default::default(), Vec::new());
         for (time, slot) in slots.iter() {
             let bound = DUE_BOUNDS_SECONDS.partition_point(|seconds| now.wall.plus(seconds * 1_000) <= *time);
             if let Some(count) = self.due_within.get_mut(bound) {
-                *count += i64::from(slot.units);
+                *count += i64::from(slot.unit_count);
             }
-            if slot.units > slot_max {
-                self.congested.push(*time);
+            if slot.unit_count > slot_max {
+                self.congested_slots.push(*time);
             }
         }
         *view.shared.timers.metrics.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(self.clone()));
     }
 }
 
-fn weight(unit: &TimerUnit) -> i64 {
+fn waiting_weight(unit: &TimerUnit) -> i64 {
     if unit.is_recall { -1 } else { 1 }
 }
 

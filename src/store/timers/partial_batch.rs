@@ -34,7 +34,7 @@ pub fn timer_backlink(position: PhysicalOffset) -> PhysicalOffset {
 
 impl Wheel {
     /// Marks the delivered timers of a partly written batch as done.
-    pub(super) fn recover_torn_batch(&mut self) -> Result<(), Error> {
+    pub(super) fn recover_partial_batch(&mut self) -> Result<(), Error> {
         let Some(batch_start) = self.open_batch else { return Ok(()) };
         let mut timers = Vec::new();
         let end = walk(&self.view.shared, batch_start, self.view.dispatched(), |record| {

@@ -47,7 +47,7 @@ pub(in crate::store) struct TimerScheduler {
 struct WheelStatus {
     next_maintenance: Option<Moment>,
     next_due: Option<Millis>,
-    has_unlogged: bool,
+    has_unlogged_progress: bool,
     oldest_record: Option<PhysicalOffset>,
     pin: TimerRetentionPin,
 }
@@ -101,7 +101,7 @@ impl TimerStep {
         }
         self.view.shared.timers.set_delivered_until(wheel.delivered_until());
         if self.delivery.is_some() {
-            wheel.recover_torn_batch()?;
+            wheel.recover_partial_batch()?;
         }
         wheel.drop_finished_scans();
         let due = match self.delivery {
@@ -114,7 +114,7 @@ impl TimerStep {
         let status = WheelStatus {
             next_maintenance: if has_more { Some(self.now.steady) } else { wheel.next_maintenance(self.now) },
             next_due: wheel.next_due().map(|due| due.max(not_before)),
-            has_unlogged: wheel.has_unlogged(),
+            has_unlogged_progress: wheel.has_unlogged_progress(),
             oldest_record: wheel.oldest_record(),
             pin: wheel.pin,
         };
@@ -161,7 +161,7 @@ impl Store {
 
     /// Returns the position of the oldest record that the wheel needs.
     pub(in crate::store) fn timer_retention_pin(&self) -> Option<PhysicalOffset> {
-        let TimerRetentionPin { from, idle_at } = self.timers.status.pin;
+        let TimerRetentionPin { from, unneeded_at_queue_end: idle_at } = self.timers.status.pin;
         (self.timers.is_active && idle_at != Some(self.view().queue_range(WHEEL_TIMER, QueueId(0)).max)).then_some(from)
     }
 
@@ -171,7 +171,7 @@ impl Store {
         };
         let is_expiring =
             status.oldest_record.zip(self.shared.expiring_before()).is_some_and(|(oldest, before)| oldest < before);
-        let has_to_append = delivery == Some(Delivery::Append) && (is_expiring || status.has_unlogged);
+        let has_to_append = delivery == Some(Delivery::Append) && (is_expiring || status.has_unlogged_progress);
         let deadlines = [
             status.next_maintenance,
             self.timers.has_new_records.then(|| self.timers.step_started_at.plus(BATCH_DELAY_MILLIS)),
@@ -182,14 +182,14 @@ impl Store {
     }
 
     /// Starts the next wheel step if one is due, and returns it for a job to run.
-    pub(in crate::store) fn wheel_work(&mut self, now: Now) -> Option<Box<TimerStep>> {
+    pub(in crate::store) fn start_wheel_step_if_due(&mut self, now: Now) -> Option<Box<TimerStep>> {
         self.timers.now = now;
         self.wheel_deadline().filter(|at| *at <= now.steady)?;
         (self.timers.is_running, self.timers.has_new_records, self.timers.step_started_at) = (true, false, now.steady);
-        self.wheel_step(now, self.timers.delivery)
+        self.take_wheel_step(now, self.timers.delivery)
     }
 
-    pub(in crate::store) fn wheel_step(&mut self, now: Now, delivery: Option<Delivery>) -> Option<Box<TimerStep>> {
+    pub(in crate::store) fn take_wheel_step(&mut self, now: Now, delivery: Option<Delivery>) -> Option<Box<TimerStep>> {
         let options = self.shared.options.timers.clone().filter(|_| self.timers.is_active)?;
         let (wheel, external, is_corrupt) =
             (self.timers.wheel.take(), self.timers.external.take(), self.timers.is_corrupt);

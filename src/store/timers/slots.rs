@@ -30,24 +30,24 @@ pub(super) type Slots = BTreeMap<Millis, Slot>;
 pub(super) struct Slot {
     pub(super) first: TimerLogOffset,
     pub(super) last: TimerLogOffset,
-    pub(super) units: i32,
+    pub(super) unit_count: i32,
     /// For each of the slot's two ticks, the queue offset after its newest timer.
-    pub(super) ends: [QueueOffset; 2],
+    pub(super) tick_end_offsets: [QueueOffset; 2],
 }
 
 impl Slot {
     pub(super) fn new(first: TimerLogOffset) -> Slot {
-        Slot { first, last: first, units: 0, ends: Default::default() }
+        Slot { first, last: first, unit_count: 0, tick_end_offsets: Default::default() }
     }
 
     pub(super) fn add(&mut self, position: TimerLogOffset, unit: &TimerUnit) {
-        (self.last, self.units) = (position, self.units.saturating_add(1));
-        self.ends[usize::from(unit.tick.is_late())] = unit.offset + 1;
+        (self.last, self.unit_count) = (position, self.unit_count.saturating_add(1));
+        self.tick_end_offsets[usize::from(unit.tick.is_late())] = unit.offset + 1;
     }
 
     /// Returns whether `tick`, one half of this slot, has timers that are not done.
     pub(super) fn has_pending(&self, tick: Tick, done: &TimerProgress) -> bool {
-        done.done_below(tick) < self.ends[usize::from(tick.is_late())]
+        done.done_below(tick) < self.tick_end_offsets[usize::from(tick.is_late())]
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) fn save(slots: &Slots, disk: &dyn Disk, root: &Path, precision_millis
                 start = at;
             }
             buffer.extend([slot_number, slot.first.0, slot.last.0].into_iter().flat_map(i64::to_be_bytes));
-            buffer.put_i32(slot.units);
+            buffer.put_i32(slot.unit_count);
             buffer.put_i32(0);
         }
         file.write_all_at(start, &buffer)?;

@@ -38,7 +38,14 @@ impl Snapshot {
         header.extend(waiting.iter().flat_map(|(topic, count)| [i64::from(*topic), *count]));
         let (path, len) = (path(shared), 8 * (header.len() + 6 * slots.len()));
         let mut fields = header.into_iter().chain(slots.iter().flat_map(|(time, slot)| {
-            [time.0, slot.first.0, slot.last.0, slot.units.into(), slot.ends[0].0, slot.ends[1].0]
+            [
+                time.0,
+                slot.first.0,
+                slot.last.0,
+                slot.unit_count.into(),
+                slot.tick_end_offsets[0].0,
+                slot.tick_end_offsets[1].0,
+            ]
         }));
         disk.remove(&path)?;
         let (file, mut checksum) = (disk.open(&path, OpenMode::Create { len: len as u64 })?, crc32fast::Hasher::new());
@@ -62,7 +69,10 @@ impl Snapshot {
         let mut slots = Slots::new();
         while let Some(time) = next() {
             let (first, last, units) = (TimerLogOffset(next()?), TimerLogOffset(next()?), next()?.try_into().ok()?);
-            slots.insert(Millis(time), Slot { first, last, units, ends: [next()?, next()?].map(QueueOffset) });
+            slots.insert(
+                Millis(time),
+                Slot { first, last, unit_count: units, tick_end_offsets: [next()?, next()?].map(QueueOffset) },
+            );
         }
         Some((Snapshot { units, newest, waiting }, slots))
     }

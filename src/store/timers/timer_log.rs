@@ -37,7 +37,7 @@ pub(super) struct TimerLog {
     saved: Range<TimerLogOffset>,
     unsaved: Vec<u8>,
     /// Start position and bytes of the last read, kept as a cache.
-    window: (TimerLogOffset, Vec<u8>),
+    read_cache: (TimerLogOffset, Vec<u8>),
 }
 
 impl TimerLog {
@@ -51,7 +51,7 @@ impl TimerLog {
     ) -> Result<TimerLog, Error> {
         let (files, dir) = (Arc::clone(&shared.files), shared.options.store.root.join(DIR_NAME));
         let mut log =
-            TimerLog { files, dir, file_bytes, saved: needed, unsaved: Vec::new(), window: Default::default() };
+            TimerLog { files, dir, file_bytes, saved: needed, unsaved: Vec::new(), read_cache: Default::default() };
         let end = log.saved.end;
         let mut bases = Vec::new();
         for entry in disk.list(&log.dir).map_err(Error::io("list", &log.dir))?.iter().rev() {
@@ -103,7 +103,7 @@ impl TimerLog {
             self.unsaved.put_int(rest, 4);
             self.unsaved.put_i64(0);
             self.unsaved.put_i32(BLANK_MAGIC);
-            self.unsaved.put_bytes(0, len(rest - BLANK_BYTES));
+            self.unsaved.put_bytes(0, to_usize(rest - BLANK_BYTES));
         }
     }
 
@@ -125,16 +125,17 @@ impl TimerLog {
         let unit_in = |start: TimerLogOffset, bytes: &[u8]| {
             bytes.get(usize::try_from(position.0 - start.0).ok()?..)?.first_chunk().copied()
         };
-        let mut found = unit_in(self.saved.end, &self.unsaved).or_else(|| unit_in(self.window.0, &self.window.1));
+        let mut found =
+            unit_in(self.saved.end, &self.unsaved).or_else(|| unit_in(self.read_cache.0, &self.read_cache.1));
         if found.is_none() && self.saved.contains(&position) {
             let base = self.base_of(position);
             let (from, to) =
                 (TimerLogOffset(around.start.max(base)), around.end.min(base + self.file_bytes).min(self.saved.end.0));
-            let mut bytes = std::mem::take(&mut self.window.1);
-            bytes.resize(len(to - from.0), 0);
+            let mut bytes = std::mem::take(&mut self.read_cache.1);
+            bytes.resize(to_usize(to - from.0), 0);
             self.with_file("read", from, |file, at| file.read_exact_at(at, &mut bytes))?;
             found = unit_in(from, &bytes);
-            self.window = (from, bytes);
+            self.read_cache = (from, bytes);
         }
         found.as_ref().and_then(TimerUnit::decode).ok_or_else(|| self.corruption_error(position))
     }
@@ -147,7 +148,7 @@ impl TimerLog {
             if base == from.0 {
                 self.create(disk, base)?;
             }
-            let (chunk, more) = rest.split_at(rest.len().min(len(base + self.file_bytes - from.0)));
+            let (chunk, more) = rest.split_at(rest.len().min(to_usize(base + self.file_bytes - from.0)));
             self.with_file("write", from, |file, at| file.write_all_at(at, chunk).and_then(|()| file.sync()))?;
             (from, rest) = (TimerLogOffset(base + self.file_bytes), more);
         }
@@ -158,7 +159,7 @@ impl TimerLog {
 
     fn create(&self, disk: &dyn Disk, base: i64) -> Result<(), Error> {
         disk.create_dir(&self.dir).map_err(Error::io("create", &self.dir))?;
-        self.files.get(
+        self.files.get_or_open(
             FileId::Timer(base),
             &self.path_of(base),
             OpenMode::Create { len: self.file_bytes.unsigned_abs() },
@@ -171,8 +172,8 @@ impl TimerLog {
         self.with_file("write", position, |file, at| file.write_all_at(at + MAGIC_AT as u64, &MAGIC_DONE.to_be_bytes()))
     }
 
-    pub(super) fn file_units(&self) -> usize {
-        len(self.file_bytes / UNIT_LEN)
+    pub(super) fn units_per_file(&self) -> usize {
+        to_usize(self.file_bytes / UNIT_LEN)
     }
 
     pub(super) fn has_file_before(&self, position: TimerLogOffset) -> bool {
@@ -200,7 +201,7 @@ impl TimerLog {
         let base = self.base_of(position);
         let file = match self.files.cached(FileId::Timer(base)) {
             Some(file) => file,
-            None => self.files.get(FileId::Timer(base), &self.path_of(base), OpenMode::Existing)?,
+            None => self.files.get_or_open(FileId::Timer(base), &self.path_of(base), OpenMode::Existing)?,
         };
         work(&*file, (position.0 - base).unsigned_abs()).map_err(|error| Error::io(action, &self.path_of(base))(error))
     }
@@ -218,6 +219,6 @@ impl TimerLog {
     }
 }
 
-fn len(bytes: i64) -> usize {
+fn to_usize(bytes: i64) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }

@@ -50,7 +50,7 @@ const IDLE_MILLIS: i64 = 10_000;
 const ACTING_MASTER_VERSION_LEAD: i64 = 60;
 /// A snapshot is written after this many unit changes per slot in use, so that writing it costs less than the changes
 /// did.
-const SNAPSHOT_CHANGES: usize = 2;
+const SNAPSHOT_CHANGES_PER_SLOT: usize = 2;
 /// Maximum number of snapshots per timer log file.
 const FILE_SNAPSHOTS_MAX: usize = 64;
 /// Maximum number of units that a shutdown searches for timers rolled by Java. Each may need a disk read.
@@ -62,11 +62,11 @@ pub(super) struct Wheel {
     pub(super) log: TimerLog,
     pub(super) slots: Slots,
     /// Position of the first unit not yet loaded into `slots`. It lags behind the timer log's end only after a start.
-    loaded: TimerLogOffset,
+    loaded_until: TimerLogOffset,
     /// Queue offset of the first timer without a unit. `newest_indexed` holds the commit log position and store time of
     /// the timer before it.
-    pub(super) indexed: QueueOffset,
-    newest: (PhysicalOffset, Millis),
+    pub(super) next_index_offset: QueueOffset,
+    newest_indexed: (PhysicalOffset, Millis),
     /// The end offset of the timer topic and the time at which it was sampled. Cleared once indexing reaches that
     /// offset.
     index_target: Option<(QueueOffset, Millis)>,
@@ -74,8 +74,8 @@ pub(super) struct Wheel {
     pub(super) indexed_until: Option<Millis>,
     /// The progress recorded in the commit log. `next_progress_offset` is the queue offset of the first unread progress
     /// record.
-    logged: TimerProgress,
-    pub(super) next_progress: QueueOffset,
+    logged_progress: TimerProgress,
+    pub(super) next_progress_offset: QueueOffset,
     /// Position of the last progress record, if it starts a batch that has no closing progress record yet.
     pub(super) open_batch: Option<PhysicalOffset>,
     /// All timers that are done: logged progress, external progress and timers deleted by retention.
@@ -84,7 +84,7 @@ pub(super) struct Wheel {
     /// Whether the wheel has encountered a corrupt timer.
     pub(super) has_lost_timers: bool,
     /// Position of the oldest unit that may still be pending.
-    pub(super) oldest: TimerLogOffset,
+    pub(super) oldest_pending: TimerLogOffset,
     oldest_unit: Option<TimerUnit>,
     /// Chains of finished slots whose units are still counted as waiting in the metrics.
     finished_chains: Vec<RangeInclusive<TimerLogOffset>>,
@@ -106,7 +106,7 @@ pub(super) struct TimerRetentionPin {
     /// The wheel needs no record below this position.
     pub(super) from: PhysicalOffset,
     /// If set, the wheel needs no record at all while the timer topic ends at this offset.
-    pub(super) idle_at: Option<QueueOffset>,
+    pub(super) unneeded_at_queue_end: Option<QueueOffset>,
 }
 
 impl Wheel {
@@ -116,7 +116,7 @@ impl Wheel {
         let (shared, format) = (&*view.shared, [options.log_file_bytes, options.precision_millis]);
         let mut checkpoint = TimerCheckpointFile::load(shared, disk)?;
         if is_corrupt || checkpoint.format != format {
-            checkpoint = checkpoint.without_log(shared);
+            checkpoint = checkpoint.without_timer_log(shared);
             checkpoint.save(shared, disk)?;
             slots::delete(disk, &shared.options.store.root)?;
             checkpoint.format = format;
@@ -126,21 +126,21 @@ impl Wheel {
                 shared,
                 disk,
                 options.log_file_bytes,
-                checkpoint.oldest..TimerLogOffset(checkpoint.java.log_flushed),
+                checkpoint.oldest_pending..TimerLogOffset(checkpoint.java.log_flushed),
             )?,
             slots: Slots::new(),
-            loaded: checkpoint.oldest,
-            indexed: QueueOffset(checkpoint.java.queue_offset),
-            newest: Default::default(),
+            loaded_until: checkpoint.oldest_pending,
+            next_index_offset: QueueOffset(checkpoint.java.queue_offset),
+            newest_indexed: Default::default(),
             index_target: None,
             indexed_until: None,
-            logged: TimerProgress::default(),
-            next_progress: QueueOffset(0),
+            logged_progress: TimerProgress::default(),
+            next_progress_offset: QueueOffset(0),
             open_batch: None,
             done: checkpoint.external.clone(),
             escaped: EscapedProgress::local(checkpoint.exceptions.escaped.clone()),
             has_lost_timers: false,
-            oldest: checkpoint.oldest,
+            oldest_pending: checkpoint.oldest_pending,
             oldest_unit: None,
             finished_chains: Vec::new(),
             open: Vec::new(),
@@ -162,8 +162,8 @@ impl Wheel {
         if let Some((snapshot, slots)) = Snapshot::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
             && snapshot.units.start >= self.log.start()
         {
-            (self.oldest, self.loaded) = (snapshot.units.start, snapshot.units.end);
-            (self.slots, self.newest) = (slots, snapshot.newest);
+            (self.oldest_pending, self.loaded_until) = (snapshot.units.start, snapshot.units.end);
+            (self.slots, self.newest_indexed) = (slots, snapshot.newest);
             self.metrics.restore(&snapshot.waiting);
         }
     }
@@ -171,18 +171,18 @@ impl Wheel {
     /// Takes one step towards the end of the log. Returns whether more work is ready immediately.
     pub(super) fn advance(&mut self, now: Millis) -> Result<bool, Error> {
         self.read_progress()?;
-        self.load()?;
+        self.load_units()?;
         if !self.is_loaded() {
             return Ok(true);
         }
-        self.index(now)?;
-        Ok(self.sweep(now)?
+        self.index_new_timers(now)?;
+        Ok(self.remove_finished(now)?
             || !self.awaits_confirmation() && (self.index_target.is_some() || self.indexed_until != Some(now)))
     }
 
     /// Returns whether only written but unconfirmed records remain to be indexed.
     pub(super) fn awaits_confirmation(&self) -> bool {
-        self.index_target.is_some() && self.indexed >= self.timer_queue_range().max
+        self.index_target.is_some() && self.next_index_offset >= self.timer_queue_range().max
     }
 
     /// Whether confirmed timers wait to be indexed.
@@ -212,14 +212,14 @@ impl Wheel {
     }
 
     pub(super) fn is_loaded(&self) -> bool {
-        self.loaded >= self.log.end()
+        self.loaded_until >= self.log.end()
     }
 
     fn timer_queue_range(&self) -> Range {
         self.view.queue_range(WHEEL_TIMER, QueueId(0))
     }
 
-    fn read(&mut self, topic: &str, from: QueueOffset) -> Result<QueueScan, Error> {
+    fn scan_topic(&mut self, topic: &str, from: QueueOffset) -> Result<QueueScan, Error> {
         match self.view.scan_queue(topic, QueueId(0), from, SCAN_LIMIT, ReadMode::Blocking) {
             Ok(scan) => {
                 self.note_dependency(scan.entries.last().map(|last| last.physical + 1).unwrap_or_default());
@@ -232,19 +232,19 @@ impl Wheel {
 
     /// Records that the wheel's state now depends on the records that start below `end`.
     pub(super) fn note_dependency(&mut self, end: PhysicalOffset) {
-        self.checkpoint.position = self.checkpoint.position.max(end);
+        self.checkpoint.commit_log_end = self.checkpoint.commit_log_end.max(end);
     }
 
     fn read_progress(&mut self) -> Result<(), Error> {
         let end = self.view.queue_range(TIMER_PROGRESS, QueueId(0)).max;
-        let scan = self.read(TIMER_PROGRESS, self.next_progress.max(end + -PROGRESS_RECORDS))?;
+        let scan = self.scan_topic(TIMER_PROGRESS, self.next_progress_offset.max(end + -PROGRESS_RECORDS))?;
         for record in scan.entries.iter().filter_map(parse_record) {
-            self.logged.merge(&TimerProgress::decode(record.body).unwrap_or_default());
+            self.logged_progress.merge(&TimerProgress::decode(record.body).unwrap_or_default());
             self.open_batch = (record.flag == BATCH_START_FLAG).then_some(record.physical_offset);
             self.is_dirty = true;
         }
-        self.next_progress = scan.next;
-        self.done.merge(&self.logged);
+        self.next_progress_offset = scan.next;
+        self.done.merge(&self.logged_progress);
         self.done.raise(Tick::ALL, self.timer_queue_range().min);
         Ok(())
     }
@@ -281,11 +281,13 @@ impl Wheel {
     /// Takes over the timers that this broker, now the leader, had left to its master. Returns `true` if the wheel must
     /// be reopened, because their units were already removed.
     pub(super) fn reclaim_left_timers(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
-        if self.checkpoint.exceptions.left_to_master.is_empty() || self.logged.includes(&self.checkpoint.external) {
+        if self.checkpoint.exceptions.left_to_master.is_empty()
+            || self.logged_progress.includes(&self.checkpoint.external)
+        {
             self.checkpoint.exceptions.left_to_master = Millis(0)..Millis(0);
             return Ok(false);
         }
-        let mut checkpoint = self.checkpoint.clone().without_log(&self.view.shared);
+        let mut checkpoint = self.checkpoint.clone().without_timer_log(&self.view.shared);
         let left_to_master = std::mem::take(&mut checkpoint.exceptions.left_to_master);
         checkpoint.exceptions.escaped.merge(&checkpoint.external);
         checkpoint.external.clear_from(Tick::new(left_to_master.start, false));
@@ -294,16 +296,16 @@ impl Wheel {
     }
 
     /// Returns whether the wheel knows of progress that the last progress record lacks.
-    pub(super) fn has_unlogged(&self) -> bool {
-        self.open_batch.is_some() || !self.logged.includes(&self.checkpoint.external)
+    pub(super) fn has_unlogged_progress(&self) -> bool {
+        self.open_batch.is_some() || !self.logged_progress.includes(&self.checkpoint.external)
     }
 
-    fn load(&mut self) -> Result<(), Error> {
+    fn load_units(&mut self) -> Result<(), Error> {
         for _ in 0..STEP_UNITS {
             if self.is_loaded() {
                 break;
             }
-            let unit = self.log.read_forward(self.loaded)?;
+            let unit = self.log.read_forward(self.loaded_until)?;
             // This unit started a new chain, so the earlier units of its slot were already done.
             if unit.previous.is_none()
                 && let Some(slot) = self.slots.remove(&unit.tick.slot())
@@ -315,17 +317,17 @@ impl Wheel {
         Ok(())
     }
 
-    fn index(&mut self, now: Millis) -> Result<(), Error> {
+    fn index_new_timers(&mut self, now: Millis) -> Result<(), Error> {
         // Wait for unconfirmed records too. A recall that the leader accepted in time must take effect, however long
         // the flush or replication takes.
         let visible_end = self.timer_queue_range().max;
         let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(visible_end);
         let (end, time) = self.index_target.map_or((assigned_end, now), |(end, time)| (end.min(assigned_end), time));
         for _ in 0..SCANS_PER_STEP {
-            if self.indexed >= end.min(visible_end) || !self.log.has_capacity() {
+            if self.next_index_offset >= end.min(visible_end) || !self.log.has_capacity() {
                 break;
             }
-            let scan = self.read(WHEEL_TIMER, self.indexed)?;
+            let scan = self.scan_topic(WHEEL_TIMER, self.next_index_offset)?;
             for entry in &scan.entries {
                 match parse_record(entry)
                     .and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
@@ -334,7 +336,7 @@ impl Wheel {
                         self.record_exceptions(&unit);
                         let previous = self.add_to_slot(&unit, true);
                         self.log.push(&TimerUnit { previous, ..unit });
-                        self.indexed = entry.offset + 1;
+                        self.next_index_offset = entry.offset + 1;
                     }
                     None if entry.physical < self.view.log_range().0 => {}
                     None => {
@@ -343,9 +345,9 @@ impl Wheel {
                     }
                 }
             }
-            (self.indexed, self.is_dirty) = (scan.next, true);
+            (self.next_index_offset, self.is_dirty) = (scan.next, true);
         }
-        self.index_target = (self.indexed < end).then_some((end, time));
+        self.index_target = (self.next_index_offset < end).then_some((end, time));
         if self.index_target.is_none() {
             self.indexed_until = Some(time);
         }
@@ -356,7 +358,7 @@ impl Wheel {
         let exceptions = &mut self.checkpoint.exceptions;
         // Some timers are missing, because the replica's log starts after them or they are corrupt. They were stored
         // before this one, which bounds their due time.
-        if unit.offset > self.indexed {
+        if unit.offset > self.next_index_offset {
             delivery_gaps::extend_range(
                 &mut exceptions.not_replicated,
                 unit.store_time.plus(self.options.delay_max_millis),
@@ -371,8 +373,8 @@ impl Wheel {
     /// does not create a slot, unless it is a recall whose timer may still follow. `is_new` is false for a unit
     /// reloaded from the timer log at startup.
     fn add_to_slot(&mut self, unit: &TimerUnit, is_new: bool) -> Option<TimerLogOffset> {
-        let (position, time) = (self.loaded, unit.tick.slot());
-        (self.loaded, self.newest) = (self.log.next_position(position), (unit.physical, unit.store_time));
+        let (position, time) = (self.loaded_until, unit.tick.slot());
+        (self.loaded_until, self.newest_indexed) = (self.log.next_position(position), (unit.physical, unit.store_time));
         self.changes_since_snapshot += 1;
         if self.done.covers(unit.tick, unit.offset)
             && !self.slots.contains_key(&time)
@@ -388,23 +390,24 @@ impl Wheel {
     }
 
     /// Removes finished units and slots, oldest first. Returns whether more work remains.
-    fn sweep(&mut self, now: Millis) -> Result<bool, Error> {
+    fn remove_finished(&mut self, now: Millis) -> Result<bool, Error> {
         let mut units_left = STEP_UNITS;
         self.oldest_unit = None;
-        while self.oldest < self.log.end() {
-            let unit = self.log.read_forward(self.oldest)?;
+        while self.oldest_pending < self.log.end() {
+            let unit = self.log.read_forward(self.oldest_pending)?;
             if units_left == 0 || !self.done.covers(unit.tick, unit.offset) || self.is_lingering_recall(&unit) {
                 self.oldest_unit = Some(unit);
                 break;
             }
-            if let Some(slot) = self.slots.get_mut(&unit.tick.slot()).filter(|slot| slot.first <= self.oldest) {
-                slot.units -= 1;
+            if let Some(slot) = self.slots.get_mut(&unit.tick.slot()).filter(|slot| slot.first <= self.oldest_pending) {
+                slot.unit_count -= 1;
                 self.metrics.on_dequeued(&unit);
             }
-            (self.oldest, self.is_dirty, units_left) = (self.log.next_position(self.oldest), true, units_left - 1);
+            (self.oldest_pending, self.is_dirty, units_left) =
+                (self.log.next_position(self.oldest_pending), true, units_left - 1);
         }
         while !self.is_catching_up()
-            && self.first_slot_end().is_some_and(|end| end <= now)
+            && self.finished_first_slot_end().is_some_and(|end| end <= now)
             && let Some((_, slot)) = self.slots.pop_first()
         {
             self.finish_slot(slot);
@@ -423,13 +426,14 @@ impl Wheel {
     }
 
     fn finish_slot(&mut self, slot: Slot) {
-        self.finished_chains.extend(Some(slot.first.max(self.oldest)..=slot.last).filter(|chain| !chain.is_empty()));
+        self.finished_chains
+            .extend(Some(slot.first.max(self.oldest_pending)..=slot.last).filter(|chain| !chain.is_empty()));
         self.is_dirty = true;
     }
 
     /// Returns the end time of the oldest slot if it has no pending timers. Later slots are kept as long as that one,
     /// because a Java broker would resume with all of them.
-    fn first_slot_end(&self) -> Option<Millis> {
+    fn finished_first_slot_end(&self) -> Option<Millis> {
         let (time, slot) = self.slots.iter().next()?;
         let has_pending =
             [false, true].into_iter().any(|is_late| slot.has_pending(Tick::new(*time, is_late), &self.done));
@@ -465,7 +469,7 @@ impl Wheel {
 
     /// Returns when the wheel next needs to sweep, save or publish metrics.
     pub(super) fn next_maintenance(&self, now: Now) -> Option<Moment> {
-        let sweep = self.first_slot_end().map(|end| now.steady.plus(end.since(now.wall)));
+        let sweep = self.finished_first_slot_end().map(|end| now.steady.plus(end.since(now.wall)));
         sweep.into_iter().chain(self.next_save()).min()
     }
 
@@ -487,8 +491,8 @@ impl Wheel {
         if self.is_dirty {
             self.save(disk, now.wall)?;
         }
-        self.metrics.enqueue_lag = (self.timer_queue_range().max - self.indexed).max(0);
-        self.metrics.enqueue_lag_millis = self.index_target.map_or(0, |_| now.wall.since(self.newest.1).max(0));
+        self.metrics.enqueue_lag = (self.timer_queue_range().max - self.next_index_offset).max(0);
+        self.metrics.enqueue_lag_millis = self.index_target.map_or(0, |_| now.wall.since(self.newest_indexed.1).max(0));
         self.metrics.dequeue_lag_millis = self.next_due().map_or(0, |due| now.wall.since(due).max(0));
         self.metrics.checkpoint = self.checkpoint.encode_response(self.timer_queue_range().min);
         self.metrics.publish(&self.view, now, &self.slots, self.options.slot_max);
@@ -496,13 +500,15 @@ impl Wheel {
     }
 
     fn save(&mut self, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
-        let (flushed, position) = (self.view.shared.flushed(), self.checkpoint.position);
+        let (flushed, position) = (self.view.shared.flushed(), self.checkpoint.commit_log_end);
         if flushed < position {
             sync_log(&self.view.shared, flushed, position)?;
         }
         self.pin = match self.oldest_record() {
-            Some(from) => TimerRetentionPin { from, idle_at: None },
-            None => TimerRetentionPin { from: self.newest.0, idle_at: Some(self.indexed) },
+            Some(from) => TimerRetentionPin { from, unneeded_at_queue_end: None },
+            None => {
+                TimerRetentionPin { from: self.newest_indexed.0, unneeded_at_queue_end: Some(self.next_index_offset) }
+            }
         };
         let has_completed_file = self.log.save(disk)?;
         self.refresh_snapshot(disk);
@@ -510,28 +516,32 @@ impl Wheel {
         let (java, present) = (&mut self.checkpoint.java, timer::slot_of(now.plus(1), precision));
         java.last_read = self.slots.keys().next().map_or(present, |first| present.min(*first));
         (java.log_flushed, java.queue_offset, java.master_queue_offset) =
-            (self.log.end().0, self.indexed.0, self.indexed.0);
-        self.checkpoint.oldest = self.oldest;
+            (self.log.end().0, self.next_index_offset.0, self.next_index_offset.0);
+        self.checkpoint.oldest_pending = self.oldest_pending;
         self.checkpoint.save(shared, disk)?;
         self.is_dirty = false;
         if has_completed_file {
             slots::save(&self.slots, disk, &shared.options.store.root, precision)?;
         }
-        if self.finished_chains.is_empty() { self.log.delete_before(self.oldest) } else { Ok(()) }
+        if self.finished_chains.is_empty() { self.log.delete_before(self.oldest_pending) } else { Ok(()) }
     }
 
     /// Writes a snapshot if a start would have to replay many changes since the last one, or if timer log files that
     /// the last one needs are about to be deleted.
     fn refresh_snapshot(&mut self, disk: &dyn Disk) {
-        let threshold = (SNAPSHOT_CHANGES * self.slots.len()).max(self.log.file_units() / FILE_SNAPSHOTS_MAX);
+        let threshold =
+            (SNAPSHOT_CHANGES_PER_SLOT * self.slots.len()).max(self.log.units_per_file() / FILE_SNAPSHOTS_MAX);
         if !self.finished_chains.is_empty()
-            || self.changes_since_snapshot <= threshold && !self.log.has_file_before(self.oldest)
+            || self.changes_since_snapshot <= threshold && !self.log.has_file_before(self.oldest_pending)
         {
             return;
         }
         self.changes_since_snapshot = 0;
-        let snapshot =
-            Snapshot { units: self.oldest..self.loaded, newest: self.newest, waiting: self.metrics.waiting() };
+        let snapshot = Snapshot {
+            units: self.oldest_pending..self.loaded_until,
+            newest: self.newest_indexed,
+            waiting: self.metrics.waiting(),
+        };
         match snapshot.save(&self.slots, &self.view.shared, disk) {
             Ok(checksum) => self.checkpoint.snapshot_checksum = checksum,
             Err(error) => tracing::warn!(%error, "cannot write config/timerslots; the next start will take longer"),
@@ -582,7 +592,7 @@ impl Wheel {
         let rolled: Vec<_> = rolled.map(|(time, slot)| (*time, *slot)).collect();
         let mut units = 0;
         for (time, slot) in rolled {
-            units += i64::from(slot.units);
+            units += i64::from(slot.unit_count);
             if units > ROLLED_UNITS_MAX {
                 tracing::warn!(from = %time, "too many timers to check at shutdown; if a Java broker takes over this store, timers that it \
                      had rolled may be delivered twice");

@@ -12,7 +12,7 @@ use super::{Error, colocated};
 use crate::config::units::{self, TimeUnit};
 
 /// Maximum size of a message. Java clients do not send larger ones, and brokers reject them.
-const SIZE_MAX: usize = 4 * 1024 * 1024;
+const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of workers over all connections. Each worker is a task.
 const WORKERS_MAX: usize = 65_536;
 /// The NameServer address of `mqcontainer` when it runs without a configuration.
@@ -255,7 +255,7 @@ impl SendArguments {
     }
 
     /// Returns the total number of workers for all brokers.
-    pub(super) fn workers(&self, brokers: usize) -> Result<usize, Error> {
+    pub(super) fn total_workers(&self, brokers: usize) -> Result<usize, Error> {
         let workers = self.workers_per_connection()? as usize * self.shared.connections as usize * brokers;
         if workers > WORKERS_MAX {
             let formula = "--connections times --inflight times the brokers";
@@ -275,8 +275,13 @@ impl SendArguments {
         }
     }
 
-    pub(super) fn shape(&self) -> RequestShape {
-        RequestShape { queues: self.shared.queues, batch: self.batch, sizes: self.size, send_time: self.send_time }
+    pub(super) fn request_shape(&self) -> RequestShape {
+        RequestShape {
+            queue_count: self.shared.queues,
+            messages_per_request: self.batch,
+            sizes: self.size,
+            has_send_time_property: self.send_time,
+        }
     }
 
     /// Returns the names of the topics to send to.
@@ -296,9 +301,9 @@ impl SendArguments {
     /// Checks that the largest request does not exceed the brokers' size limit.
     pub(super) fn check_size(&self) -> Result<(), Error> {
         let request = self.size.max * self.batch as usize;
-        if request > SIZE_MAX {
+        if request > MESSAGE_BYTES_MAX {
             return Err(Error::Arguments(format!(
-                "a request of {request} bytes is too large: brokers accept at most {SIZE_MAX}"
+                "a request of {request} bytes is too large: brokers accept at most {MESSAGE_BYTES_MAX}"
             )));
         }
         Ok(())
@@ -332,8 +337,8 @@ fn parse_sizes(text: &str) -> Result<SizeRange, String> {
     let size = |text: &str| units::parse_bytes(text).and_then(|bytes| usize::try_from(bytes).ok());
     let (min, max) = text.split_once('-').unwrap_or((text, text));
     match (size(min.trim()), size(max.trim())) {
-        (Some(min), Some(max)) if 1 <= min && min <= max && max <= SIZE_MAX => Ok(SizeRange { min, max }),
-        _ => Err(format!("expected bytes such as 1KiB, or a range such as 100-4000, from 1 to {SIZE_MAX}")),
+        (Some(min), Some(max)) if 1 <= min && min <= max && max <= MESSAGE_BYTES_MAX => Ok(SizeRange { min, max }),
+        _ => Err(format!("expected bytes such as 1KiB, or a range such as 100-4000, from 1 to {MESSAGE_BYTES_MAX}")),
     }
 }
 
@@ -349,7 +354,7 @@ mod tests {
         check("1024", Some((1024, 1024)));
         check("1KiB", Some((1024, 1024)));
         check("100 - 4KiB", Some((100, 4096)));
-        check("4MiB", Some((SIZE_MAX, SIZE_MAX)));
+        check("4MiB", Some((MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX)));
         check("5MiB", None);
         check("0", None);
         check("9-8", None);

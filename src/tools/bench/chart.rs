@@ -166,11 +166,11 @@ impl Draw for LinePanel {
 }
 
 /// Draws a panel's title and y axis. Returns the value at the top of the axis.
-fn draw_axes(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), highest: f64) -> f64 {
+fn draw_axes(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), highest_value: f64) -> f64 {
     let (left, top, width, height) = (origin.0 + PLOT_AREA.0, origin.1 + PLOT_AREA.1, PLOT_AREA.2, PLOT_AREA.3);
     text(out, origin.0 + 16.0, origin.1 + 18.0, "start", 13.0, title);
     text(out, origin.0 + 16.0, origin.1 + 34.0, "start", 10.0, unit);
-    let scale = axis_max(highest);
+    let scale = axis_max(highest_value);
     for tick in 0..=TICKS {
         let share = f64::from(tick) / f64::from(TICKS);
         let y = top + height * (1.0 - share);

@@ -59,7 +59,7 @@ pub(super) struct Cluster {
     pub(super) owner: Arc<str>,
     pub(super) clients: Vec<Client>,
     /// Worker and heartbeat tasks. They are stopped before the connections are closed.
-    pub(super) workers: Tasks,
+    pub(super) worker_tasks: Tasks,
     namesrvs: Vec<String>,
 }
 
@@ -71,17 +71,17 @@ impl Cluster {
         let client = |_| Client::new(&owner, &transport, Arc::clone(&env.clock), &env.tasks, None);
         let clients = (0..common.connections).map(client).collect();
         let namesrvs = common.namesrv().split(';').map(|address| address.trim().to_owned()).collect();
-        Cluster { env: env.clone(), owner, clients, workers: env.tasks.child(), namesrvs }
+        Cluster { env: env.clone(), owner, clients, worker_tasks: env.tasks.child(), namesrvs }
     }
 
     /// Returns the queues of the topics, sorted by queue ID. Topics that do not exist are created on every master.
-    pub(super) async fn targets(
+    pub(super) async fn find_or_create_targets(
         &self,
         common: &CommonArguments,
         topics: &[Arc<str>],
         access: Access,
     ) -> Result<Vec<TargetQueue>, Error> {
-        let known = self.map_concurrently(topics, async |topic| Ok(self.route(topic).await?.is_some())).await?;
+        let known = self.map_concurrently(topics, async |topic| Ok(self.fetch_route(topic).await?.is_some())).await?;
         let with_route =
             |wanted| move |(topic, known): (&Arc<str>, &bool)| (*known == wanted).then(|| Arc::clone(topic));
         let old: Vec<Arc<str>> = topics.iter().zip(&known).filter_map(with_route(true)).collect();
@@ -89,7 +89,7 @@ impl Cluster {
         let mut found =
             self.map_concurrently(&old, async |topic| self.queues(common, topic, access, None).await).await?;
         if !new.is_empty() {
-            let masters = self.masters(common).await?;
+            let masters = self.fetch_master_addresses(common).await?;
             self.map_concurrently(&new, async |topic| self.create_topic(common, topic, &masters).await).await?;
             let masters = Some(masters.len());
             found.extend(
@@ -133,19 +133,19 @@ impl Cluster {
         common: &CommonArguments,
         topic: &Arc<str>,
         access: Access,
-        masters: Option<usize>,
+        expected_masters: Option<usize>,
     ) -> Result<Vec<TargetQueue>, Error> {
         let started_at = self.env.clock.monotonic();
-        let wait = if masters.is_some() { ROUTE_TIMEOUT } else { Duration::ZERO };
+        let wait = if expected_masters.is_some() { ROUTE_TIMEOUT } else { Duration::ZERO };
         loop {
-            let route = self.route(topic).await?;
+            let route = self.fetch_route(topic).await?;
             let mut found = route.map(|route| targets(topic, &route, access)).unwrap_or_default();
             match common.broker.as_deref() {
-                Some(name) if masters.is_none() => found = self.filter_by_broker(name, topic, found).await?,
+                Some(name) if expected_masters.is_none() => found = self.filter_by_broker(name, topic, found).await?,
                 Some(name) => found.retain(|target| *target.broker == *name),
                 None => {}
             }
-            if !found.is_empty() && addresses(&found).len() >= masters.unwrap_or(1) {
+            if !found.is_empty() && addresses(&found).len() >= expected_masters.unwrap_or(1) {
                 return Ok(found);
             }
             if self.env.clock.monotonic().saturating_sub(started_at) >= wait {
@@ -168,7 +168,7 @@ impl Cluster {
         let (matching, others): (Vec<TargetQueue>, Vec<TargetQueue>) =
             found.into_iter().partition(|target| *target.broker == *name);
         if matching.is_empty() {
-            self.brokers(Some(name)).await?;
+            self.fetch_brokers(Some(name)).await?;
         }
         if matching.is_empty() && !others.is_empty() {
             let others: Vec<String> = by_broker(&others).iter().map(|targets| targets[0].broker.to_string()).collect();
@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     /// Fetches the route of a topic. Returns `None` if the NameServer does not know the topic.
-    async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
+    async fn fetch_route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
         let operation = "route of the topic";
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
         RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
@@ -194,8 +194,8 @@ impl Cluster {
     }
 
     /// Returns the addresses of the masters on which new topics are created.
-    async fn masters(&self, common: &CommonArguments) -> Result<Vec<String>, Error> {
-        let brokers = self.brokers(common.broker.as_deref()).await?;
+    async fn fetch_master_addresses(&self, common: &CommonArguments) -> Result<Vec<String>, Error> {
+        let brokers = self.fetch_brokers(common.broker.as_deref()).await?;
         let masters: Vec<String> = brokers.iter().filter_map(master).map(str::to_owned).collect();
         if masters.is_empty() {
             return Err(Error::NoBroker { namesrv: self.namesrvs.join(";") });
@@ -204,7 +204,7 @@ impl Cluster {
     }
 
     /// Returns all brokers, or only the one named `wanted`.
-    async fn brokers(&self, wanted: Option<&str>) -> Result<Vec<BrokerData>, Error> {
+    async fn fetch_brokers(&self, wanted: Option<&str>) -> Result<Vec<BrokerData>, Error> {
         let operation = "brokers of the cluster";
         let command = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
         let (namesrv, response) = self.request_namesrv(operation, command).await?;
@@ -275,7 +275,7 @@ impl Cluster {
                     response.map_err(|source| Error::Call { what: operation, address: address.to_string(), source })?;
                 ensure_success(operation, address, response)?;
             }
-            let (client, addresses, tasks) = (client.clone(), addresses.clone(), self.workers.clone());
+            let (client, addresses, tasks) = (client.clone(), addresses.clone(), self.worker_tasks.clone());
             let heartbeats = async move {
                 loop {
                     tokio::time::sleep(HEARTBEAT_INTERVAL).await;
@@ -292,7 +292,7 @@ impl Cluster {
                     () = heartbeats => {}
                 }
             };
-            drop(self.workers.spawn(TaskKind::Load, &self.owner, until_cancelled));
+            drop(self.worker_tasks.spawn(TaskKind::Load, &self.owner, until_cancelled));
         }
         Ok(())
     }

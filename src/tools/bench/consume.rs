@@ -52,7 +52,7 @@ struct Worker {
 pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<RunningLoad, Error> {
     let shared = &arguments.shared;
     let cluster = Cluster::new(shared, 1024, env);
-    let targets = cluster.targets(shared, &[shared.topic.as_str().into()], Access::Read).await?;
+    let targets = cluster.find_or_create_targets(shared, &[shared.topic.as_str().into()], Access::Read).await?;
     let role =
         Role::Consumer { run_id: env.entropy.next_u64(), group: arguments.group.clone(), topic: shared.topic.clone() };
     cluster.start_heartbeats(&targets, &role).await?;
@@ -67,29 +67,29 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
         let connection = index % cluster.clients.len();
         let worker = Worker {
             env: env.clone(),
-            workers: cluster.workers.clone(),
+            workers: cluster.worker_tasks.clone(),
             client: cluster.clients[connection].clone(),
             recorder_key: (broker, connection),
             target: target.clone(),
             topic: shared.topic.clone(),
             group: arguments.group.clone(),
             messages_max: arguments.batch,
-            next_offset: first_offset(&cluster, arguments, target).await?,
+            next_offset: fetch_start_offset(&cluster, arguments, target).await?,
             recorders: Arc::clone(&recorders),
             drain_until: if arguments.drain {
-                Some(boundary_offset(&cluster, arguments, target, StartPosition::Last).await?)
+                Some(fetch_min_or_max_offset(&cluster, arguments, target, StartPosition::Last).await?)
             } else {
                 None
             },
             completion: Arc::clone(&completion),
         };
-        drop(cluster.workers.spawn(TaskKind::Load, &cluster.owner, worker.run()));
+        drop(cluster.worker_tasks.spawn(TaskKind::Load, &cluster.owner, worker.run()));
     }
-    Ok(RunningLoad { cluster, targets, role, recorders, completion, sending: None })
+    Ok(RunningLoad { cluster, targets, role, recorders, completion, send_state: None })
 }
 
 /// Returns the group's consumer offset for a queue, or the `--from` position if it has none.
-async fn first_offset(
+async fn fetch_start_offset(
     cluster: &Cluster,
     arguments: &ConsumeArguments,
     target: &TargetQueue,
@@ -109,11 +109,11 @@ async fn first_offset(
         Err(Error::Refused { code: response::QUERY_NOT_FOUND, .. }) => {}
         Err(error) => return Err(error),
     }
-    boundary_offset(cluster, arguments, target, arguments.from).await
+    fetch_min_or_max_offset(cluster, arguments, target, arguments.from).await
 }
 
 /// Fetches the min or max offset of a queue.
-async fn boundary_offset(
+async fn fetch_min_or_max_offset(
     cluster: &Cluster,
     arguments: &ConsumeArguments,
     target: &TargetQueue,
@@ -194,8 +194,8 @@ impl Worker {
                         bytes += record.body.len() as u64;
                         let sent = record.property(SENT_TIME_PROPERTY).and_then(|sent| sent.parse().ok());
                         let born_us = sent.unwrap_or(record.born_timestamp.0.saturating_mul(1_000));
-                        let age = now_us.saturating_sub(born_us);
-                        interval.latency(Duration::from_micros(u64::try_from(age).unwrap_or(0)));
+                        let age_us = now_us.saturating_sub(born_us);
+                        interval.latency(Duration::from_micros(u64::try_from(age_us).unwrap_or(0)));
                     }
                     Err(error) => malformed = Some(error.to_string()),
                 }

@@ -15,7 +15,7 @@ use super::schedule::Overdue;
 /// Latencies up to this limit are recorded with three significant digits. Longer ones are clamped to it.
 const LATENCY_MAX: Duration = Duration::from_secs(3_600);
 /// Maximum number of distinct error reasons. A limit is needed because response codes come from the network.
-const ERRORS_MAX: usize = 64;
+const ERROR_REASONS_MAX: usize = 64;
 /// Maximum number of recorders, except that each broker gets at least one. Each recorder holds 190 KB.
 const RECORDERS_MAX: usize = 64;
 /// Maximum number of brokers with separate statistics. Any further brokers share the last slot.
@@ -132,7 +132,7 @@ impl IntervalStats {
             self.record_ages(age, delayed_requests);
         }
         if let Some(overdue) = overdue {
-            self.record_ages(micros(overdue.oldest), overdue.requests);
+            self.record_ages(micros(overdue.oldest_age), overdue.requests);
         }
         let oldest_us = ages.iter().copied().max().unwrap_or(0);
         InFlightAtEnd { requests: ages.len() as u64, oldest_us, is_unusual: oldest_us > longest }
@@ -148,12 +148,12 @@ impl IntervalStats {
     }
 
     fn add_errors(&mut self, reason: &str, count: u64) {
-        let known = self.errors.len() < ERRORS_MAX || self.errors.contains_key(reason);
+        let known = self.errors.len() < ERROR_REASONS_MAX || self.errors.contains_key(reason);
         *self.errors.entry(if known { reason } else { "other" }.to_owned()).or_default() += count;
     }
 
     /// Returns the total number of failed requests.
-    pub(super) fn failed(&self) -> u64 {
+    pub(super) fn failed_requests(&self) -> u64 {
         self.errors.values().sum()
     }
 
@@ -201,7 +201,7 @@ impl IntervalStats {
 /// lock.
 #[derive(Debug)]
 pub(super) struct Recorders {
-    brokers: usize,
+    broker_count: usize,
     /// The recorders. Those of one broker are adjacent.
     intervals: Vec<Mutex<IntervalStats>>,
 }
@@ -210,13 +210,16 @@ impl Recorders {
     pub(super) fn new(brokers: usize, connections: usize) -> Recorders {
         let brokers = brokers.clamp(1, BROKERS_MAX);
         let per_broker = connections.clamp(1, (RECORDERS_MAX / brokers).max(1));
-        Recorders { brokers, intervals: (0..brokers * per_broker).map(|_| Mutex::new(IntervalStats::new())).collect() }
+        Recorders {
+            broker_count: brokers,
+            intervals: (0..brokers * per_broker).map(|_| Mutex::new(IntervalStats::new())).collect(),
+        }
     }
 
     /// Applies `update` to the statistics of the given broker and connection.
     pub(super) fn record(&self, (broker, connection): (usize, usize), update: impl FnOnce(&mut IntervalStats)) {
-        let per_broker = self.intervals.len() / self.brokers;
-        let index = broker.min(self.brokers - 1) * per_broker + connection % per_broker;
+        let per_broker = self.intervals.len() / self.broker_count;
+        let index = broker.min(self.broker_count - 1) * per_broker + connection % per_broker;
         update(&mut self.intervals[index].lock().unwrap_or_else(PoisonError::into_inner));
     }
 
@@ -231,7 +234,7 @@ impl Recorders {
             }
             sum
         };
-        self.intervals.chunks(self.intervals.len() / self.brokers).map(sum).collect()
+        self.intervals.chunks(self.intervals.len() / self.broker_count).map(sum).collect()
     }
 }
 
@@ -261,7 +264,7 @@ mod tests {
         let mut merged = interval(1..=500, &["busy"]);
         merged.merge(&interval(501..=1000, &["busy", "closed"]));
         assert_eq!(merged, interval(1..=1000, &["busy", "busy", "closed"]));
-        assert_eq!((merged.messages, merged.bytes, merged.failed()), (1000, 10_000, 3));
+        assert_eq!((merged.messages, merged.bytes, merged.failed_requests()), (1000, 10_000, 3));
         let expected =
             Percentiles { p50_us: 500, p90_us: 900, p99_us: 990, p99_9_us: 999, max_us: 1000, mean_us: 500.5 };
         assert_eq!(merged.percentiles(), Some(expected));
@@ -283,7 +286,10 @@ mod tests {
         let reasons: Vec<String> = (0..100).map(|code| format!("code {code}")).collect();
         let reasons: Vec<&str> = reasons.iter().map(String::as_str).collect();
         let errors = interval([], &reasons);
-        assert_eq!((errors.errors.len(), errors.failed(), errors.errors["other"]), (ERRORS_MAX + 1, 100, 36));
+        assert_eq!(
+            (errors.errors.len(), errors.failed_requests(), errors.errors["other"]),
+            (ERROR_REASONS_MAX + 1, 100, 36)
+        );
     }
 
     #[test]
@@ -324,7 +330,7 @@ mod tests {
             let p99 = run.percentiles().unwrap().p99_us;
             assert!(expected.contains(&p99), "{p99}");
         };
-        let due = Overdue { requests: 2_690, oldest: Duration::from_millis(2_690) };
+        let due = Overdue { requests: 2_690, oldest_age: Duration::from_millis(2_690) };
         check(true, 10, Some(due), 2_600_000..2_700_000);
         check(false, 1, None, 2_600_000..2_700_000);
     }
@@ -339,7 +345,7 @@ mod tests {
         sent.limit_to_stored(96, "refused");
         assert_eq!((sent.messages, sent.bytes, sent.requests, sent.errors["refused"]), (96, 960, 3, 7));
         sent.limit_to_stored(0, "refused");
-        assert_eq!((sent.messages, sent.requests, sent.failed()), (0, 0, 10));
+        assert_eq!((sent.messages, sent.requests, sent.failed_requests()), (0, 0, 10));
     }
 
     #[test]
@@ -354,7 +360,7 @@ mod tests {
     #[test]
     fn sampled_ages_represent_any_number_of_requests() {
         let mut run = IntervalStats::new();
-        run.finalize(true, Some(Overdue { requests: 123_456_789, oldest: Duration::from_secs(4) }));
+        run.finalize(true, Some(Overdue { requests: 123_456_789, oldest_age: Duration::from_secs(4) }));
         assert_eq!(run.latency.len(), 123_456_789);
         assert!((1_990_000..2_010_000).contains(&run.percentiles().unwrap().p50_us));
     }

@@ -31,13 +31,13 @@ pub(super) struct RequestBuilder {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestShape {
     /// Queue count for a topic that the broker creates automatically on a send.
-    pub(super) queues: i32,
+    pub(super) queue_count: i32,
     /// Messages per request.
-    pub(super) batch: u32,
+    pub(super) messages_per_request: u32,
     /// Range of body sizes in bytes.
     pub(super) sizes: SizeRange,
     /// Whether messages carry the `BENCH_SENT` property.
-    pub(super) send_time: bool,
+    pub(super) has_send_time_property: bool,
 }
 
 /// Name of the property that holds the time when a message was due or sent, in microseconds since the Unix epoch.
@@ -61,13 +61,13 @@ impl RequestBuilder {
     }
 
     /// Returns the number of messages per request.
-    pub(super) fn messages(&self) -> u64 {
-        u64::from(self.shape.batch)
+    pub(super) fn messages_per_request(&self) -> u64 {
+        u64::from(self.shape.messages_per_request)
     }
 
     /// Builds the request with the given sequence number. Also returns the total size of its message bodies.
     pub(super) fn request(&self, number: u64, target: &TargetQueue, now: SendTimes) -> (Command, u64) {
-        if self.shape.batch > 1 {
+        if self.shape.messages_per_request > 1 {
             return self.batch_request(number, target, now);
         }
         let body = self.body(number);
@@ -79,8 +79,8 @@ impl RequestBuilder {
     fn batch_request(&self, number: u64, target: &TargetQueue, now: SendTimes) -> (Command, u64) {
         let mut encoded = BytesMut::new();
         let mut bytes = 0;
-        for index in 0..self.messages() {
-            let number = number * self.messages() + index;
+        for index in 0..self.messages_per_request() {
+            let number = number * self.messages_per_request() + index;
             let body = self.body(number);
             bytes += body.len() as u64;
             let properties = self.properties(number, now);
@@ -97,12 +97,12 @@ impl RequestBuilder {
             producer_group: &self.group,
             topic: &target.topic,
             default_topic: DEFAULT_TOPIC,
-            default_topic_queue_nums: self.shape.queues,
+            default_topic_queue_nums: self.shape.queue_count,
             queue_id: target.queue,
             born_timestamp: now.born,
             properties: Some(properties),
             reconsume_times: Some(0),
-            batch: self.shape.batch > 1,
+            batch: self.shape.messages_per_request > 1,
             broker_name: Some(&target.broker),
             ..SendRequest::default()
         };
@@ -121,7 +121,7 @@ impl RequestBuilder {
     fn properties(&self, number: u64, now: SendTimes) -> String {
         let id = format!("{:016X}{number:016X}", self.run_id);
         let client_properties = [(key::UNIQ_KEY, id.as_str()), (key::WAIT_STORE_MSG_OK, "true")];
-        let sent = self.shape.send_time.then(|| now.due_us.to_string());
+        let sent = self.shape.has_send_time_property.then(|| now.due_us.to_string());
         properties::from_pairs(
             client_properties.into_iter().chain(sent.as_deref().map(|sent| (SENT_TIME_PROPERTY, sent))),
         )
@@ -146,7 +146,12 @@ mod tests {
     }
 
     fn builder(batch: u32, min: usize, max: usize) -> RequestBuilder {
-        let shape = RequestShape { queues: 4, batch, sizes: SizeRange { min, max }, send_time: false };
+        let shape = RequestShape {
+            queue_count: 4,
+            messages_per_request: batch,
+            sizes: SizeRange { min, max },
+            has_send_time_property: false,
+        };
         RequestBuilder::new("G", shape, 7)
     }
 
@@ -174,7 +179,7 @@ mod tests {
     #[test]
     fn messages_carry_their_due_time() {
         let mut builder = builder(1, 1, 1);
-        builder.shape.send_time = true;
+        builder.shape.has_send_time_property = true;
         let (command, _) = builder.request(5, &target(), NOW);
         let header = SendRequest::decode(&command.ext).unwrap();
         assert_eq!(properties::get(header.properties.unwrap(), SENT_TIME_PROPERTY), Some("8765"));

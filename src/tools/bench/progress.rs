@@ -41,9 +41,9 @@ pub(super) struct Measurement {
 pub(super) struct Monitor<'r> {
     env: &'r Env,
     load: &'r RunningLoad,
-    finished: bool,
+    is_load_complete: bool,
     servers: Servers,
-    interrupt: Signal,
+    interrupt_signal: Signal,
     interrupted: bool,
     /// Whether to print a progress line to stderr every second.
     show_progress: bool,
@@ -58,7 +58,15 @@ impl<'r> Monitor<'r> {
     ) -> Result<Monitor<'r>, Error> {
         let interrupt = signal(SignalKind::interrupt()).map_err(Error::Start)?;
         let servers = Servers::find(servers)?;
-        Ok(Monitor { env, load, finished: false, servers, interrupt, interrupted: false, show_progress })
+        Ok(Monitor {
+            env,
+            load,
+            is_load_complete: false,
+            servers,
+            interrupt_signal: interrupt,
+            interrupted: false,
+            show_progress,
+        })
     }
 
     /// Waits for the warm-up to finish and returns its duration.
@@ -108,22 +116,22 @@ impl<'r> Monitor<'r> {
             true
         };
         let mut brokers = self.run_phase(duration, record_second).await;
-        self.load.cluster.workers.cancel();
+        self.load.cluster.worker_tasks.cancel();
         let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
-        let overdue = self.load.sending.as_ref().map(|sending| (sending.overdue)());
+        let overdue = self.load.send_state.as_ref().map(|sending| (sending.overdue)());
         let after = self.servers.resource_usage();
         let generator = generator_before.zip(Usage::now().ok());
-        self.load.cluster.workers.ended().await;
+        self.load.cluster.worker_tasks.ended().await;
         merge(&mut brokers, self.load.recorders.take());
         let mut in_flight = vec![InFlightAtEnd::default(); brokers.len()];
-        if let Some(sending) = &self.load.sending {
+        if let Some(sending) = &self.load.send_state {
             let mut overdue = overdue.unwrap_or_default();
             overdue.resize(brokers.len(), None);
             for ((broker, in_flight), overdue) in brokers.iter_mut().zip(&mut in_flight).zip(overdue) {
-                *in_flight = broker.finalize(sending.is_open_loop, overdue.filter(|_| !self.finished));
+                *in_flight = broker.finalize(sending.is_open_loop, overdue.filter(|_| !self.is_load_complete));
             }
-            if let Some(stored) = &sending.stored {
-                stored.correct_results(&self.load.cluster, &mut brokers).await;
+            if let Some(stored) = &sending.stored_count {
+                stored.count_unstored_as_failed(&self.load.cluster, &mut brokers).await;
             }
         }
         let server = (!self.servers.is_empty()).then_some((before, after));
@@ -141,13 +149,13 @@ impl<'r> Monitor<'r> {
     ) -> Vec<IntervalStats> {
         let started_at = self.env.clock.monotonic();
         let (mut brokers, mut last, mut continues) = (Vec::new(), Duration::ZERO, true);
-        while last < length && continues && !self.interrupted && !self.finished {
+        while last < length && continues && !self.interrupted && !self.is_load_complete {
             let wake = length.min(last + SECOND);
             let at = self.env.clock.monotonic().saturating_sub(started_at);
             tokio::select! {
                 () = tokio::time::sleep(wake.saturating_sub(at)) => {}
-                _ = self.interrupt.recv() => self.interrupted = true,
-                () = self.load.completion.wait() => self.finished = true,
+                _ = self.interrupt_signal.recv() => self.interrupted = true,
+                () = self.load.completion.wait() => self.is_load_complete = true,
             }
             let intervals = self.load.recorders.take();
             let all = sum(&intervals);

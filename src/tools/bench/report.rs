@@ -152,7 +152,7 @@ impl ServerUsage {
             rss_bytes: after.usage.resident_bytes,
             pss_bytes: after.pss_bytes,
             threads: after.usage.threads,
-            ended: after.ended.clone(),
+            ended: after.exited_pids.clone(),
         }
     }
 }
@@ -170,7 +170,7 @@ impl SecondSample {
         SecondSample {
             at_s: at.as_secs_f64(),
             messages_per_s: per_second(interval.messages, elapsed),
-            failed: interval.failed(),
+            failed: interval.failed_requests(),
             latency: interval.percentiles(),
         }
     }
@@ -308,7 +308,7 @@ mod tests {
         total.record_error("code 2 SYSTEM_BUSY");
         total.late();
         let usage = |millis, resident_bytes| Usage { cpu: Duration::from_millis(millis), resident_bytes, threads: 9 };
-        let resources = ResourceUsage { usage: usage(110, 3 << 20), pss_bytes: Some(2 << 20), ended: vec![77] };
+        let resources = ResourceUsage { usage: usage(110, 3 << 20), pss_bytes: Some(2 << 20), exited_pids: vec![77] };
         let in_flight = InFlightAtEnd { requests: 8, oldest_us: 2_700_000, is_unusual: true };
         let result = Totals::new(&total, in_flight, Duration::from_secs(2));
         let quiet = Totals::new(&IntervalStats::new(), InFlightAtEnd::default(), Duration::from_secs(2));

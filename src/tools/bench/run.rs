@@ -22,7 +22,7 @@ use crate::protocol::command::Command as Response;
 use crate::remoting::{CallError, PushError};
 
 /// Maximum number of queues listed in the report.
-const TARGETS_NAMED_MAX: usize = 64;
+const TARGETS_LISTED_MAX: usize = 64;
 
 /// A load whose workers have been started.
 pub(super) struct RunningLoad {
@@ -33,7 +33,7 @@ pub(super) struct RunningLoad {
     /// Ends the run early when a load limited by message count is complete.
     pub(super) completion: Arc<Completion>,
     /// Present only for a send load.
-    pub(super) sending: Option<SendState>,
+    pub(super) send_state: Option<SendState>,
 }
 
 impl Workload {
@@ -96,10 +96,10 @@ pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool)
         // therefore runs as a separate load, whose messages must be stored before the measurement starts.
         let load = start(workload, env).await?;
         let warmed = Monitor::new(env, &load, &pids, show_progress)?.warm_up(warmup).await;
-        load.cluster.workers.cancel();
-        load.cluster.workers.ended().await;
-        if let Some(stored) = load.sending.as_ref().and_then(|sending| sending.stored.as_ref()) {
-            stored.settle(&load.cluster).await;
+        load.cluster.worker_tasks.cancel();
+        load.cluster.worker_tasks.ended().await;
+        if let Some(stored) = load.send_state.as_ref().and_then(|sending| sending.stored_count.as_ref()) {
+            stored.wait_for_pending_messages(&load.cluster).await;
         }
         load.end().await;
         warmed?;
@@ -160,8 +160,8 @@ fn report(
 impl RunningLoad {
     /// Stops the workers, unregisters from the brokers and closes all connections. Returns the target queues.
     async fn end(self) -> Vec<TargetQueue> {
-        self.cluster.workers.cancel();
-        self.cluster.workers.ended().await;
+        self.cluster.worker_tasks.cancel();
+        self.cluster.worker_tasks.ended().await;
         self.cluster.unregister_with_timeout(&self.targets, &self.role).await;
         self.cluster.close().await;
         self.targets
@@ -218,11 +218,11 @@ fn shared_settings(shared: &CommonArguments) -> Settings {
     }
 }
 
-/// Describes only the first `TARGETS_NAMED_MAX` queues, because ten thousand topics can have forty thousand queues.
+/// Describes only the first `TARGETS_LISTED_MAX` queues, because ten thousand topics can have forty thousand queues.
 fn target_names(targets: &[TargetQueue]) -> Vec<String> {
     let name =
         |target: &TargetQueue| format!("{} {} {} queue {}", target.broker, target.address, target.topic, target.queue);
-    targets.iter().take(TARGETS_NAMED_MAX).map(name).collect()
+    targets.iter().take(TARGETS_LISTED_MAX).map(name).collect()
 }
 
 pub(super) fn date(clock: &dyn Clock) -> String {

@@ -23,7 +23,7 @@ pub(super) struct Schedule {
     rate: Option<f64>,
     /// The index of this broker and the number of brokers.
     broker_slot: (u64, u64),
-    next: AtomicU64,
+    next_local_index: AtomicU64,
 }
 
 /// Requests that were due but not sent, because all workers were waiting for responses.
@@ -31,31 +31,35 @@ pub(super) struct Schedule {
 pub(super) struct Overdue {
     pub(super) requests: u64,
     /// How long the oldest of them has been due.
-    pub(super) oldest: Duration,
+    pub(super) oldest_age: Duration,
 }
 
 impl Schedule {
     /// Creates the schedule for the broker with index `broker` out of `brokers`.
     pub(super) fn new(requests_per_second: Option<f64>, broker: usize, brokers: usize) -> Schedule {
-        Schedule { rate: requests_per_second, broker_slot: (broker as u64, brokers as u64), next: AtomicU64::new(0) }
+        Schedule {
+            rate: requests_per_second,
+            broker_slot: (broker as u64, brokers as u64),
+            next_local_index: AtomicU64::new(0),
+        }
     }
 
     /// Takes the next request from the schedule, and returns its number and its due time since the start. In a closed
     /// loop the time is `None`, and the request is sent immediately.
     pub(super) fn take(&self) -> (u64, Option<Duration>) {
-        let request_number = self.request_number(self.next.fetch_add(1, Ordering::Relaxed));
+        let request_number = self.request_number(self.next_local_index.fetch_add(1, Ordering::Relaxed));
         (request_number, self.rate.map(|rate| due(request_number, rate)))
     }
 
     /// Returns the requests that are due at `now` but that no worker has taken. Always `None` in a closed loop.
     pub(super) fn overdue(&self, now: Duration) -> Option<Overdue> {
-        let first = self.request_number(self.next.load(Ordering::Relaxed));
+        let first = self.request_number(self.next_local_index.load(Ordering::Relaxed));
         let oldest = now.checked_sub(due(first, self.rate?)).filter(|age| !age.is_zero())?;
         #[expect(clippy::cast_precision_loss, reason = "the broker count is small")]
         let own_rate = self.rate? / self.broker_slot.1 as f64;
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a positive count")]
         let requests = (oldest.as_secs_f64() * own_rate).ceil() as u64;
-        Some(Overdue { requests, oldest })
+        Some(Overdue { requests, oldest_age: oldest })
     }
 
     fn request_number(&self, local_index: u64) -> u64 {
@@ -115,7 +119,7 @@ mod tests {
         assert_eq!(taken, [(1, Some(ms(1))), (3, Some(ms(3))), (5, Some(ms(5)))]);
         assert_eq!(schedules[0].take(), (0, Some(ms(0))));
         assert_eq!(schedules[0].overdue(ms(1)), None);
-        assert_eq!(schedules[0].overdue(ms(12)), Some(Overdue { requests: 5, oldest: ms(10) }), "2, 4, 6, 8, 10");
+        assert_eq!(schedules[0].overdue(ms(12)), Some(Overdue { requests: 5, oldest_age: ms(10) }), "2, 4, 6, 8, 10");
         assert_eq!(schedules[1].overdue(ms(6)), None);
         assert_eq!(Schedule::new(None, 0, 1).overdue(ms(99)), None, "nothing is due in a closed loop");
     }

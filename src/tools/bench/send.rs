@@ -26,7 +26,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after a request could not be sent, which prevents a busy loop against a dead server.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
 /// Pause before retrying a one-way request while the send buffer is full.
-const BACK_OFF: Duration = Duration::from_millis(1);
+const BUFFER_FULL_PAUSE: Duration = Duration::from_millis(1);
 
 /// A task that sends one request at a time.
 struct Worker {
@@ -66,9 +66,9 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     let workers = arguments.workers_per_connection()?;
     let rate = arguments.request_rate()?;
     let cluster = Cluster::new(shared, workers as usize + cluster::CONTROL_CALLS_MAX, env);
-    let targets = cluster.targets(shared, &arguments.topics(), Access::Write).await?;
+    let targets = cluster.find_or_create_targets(shared, &arguments.topics(), Access::Write).await?;
     let brokers = cluster::by_broker(&targets);
-    let completion = Arc::new(Completion::new(arguments.workers(brokers.len())?));
+    let completion = Arc::new(Completion::new(arguments.total_workers(brokers.len())?));
     let run_id = env.entropy.next_u64();
     let role = Role::Producer { run_id, group: "bench-producer".into() };
     cluster.start_heartbeats(&targets, &role).await?;
@@ -78,8 +78,8 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     let broker = |(index, targets)| BrokerSchedule { targets, schedule: Schedule::new(rate, index, count) };
     let context = Arc::new(SendContext {
         env: env.clone(),
-        workers: cluster.workers.clone(),
-        builder: RequestBuilder::new("bench-producer", arguments.shape(), run_id),
+        workers: cluster.worker_tasks.clone(),
+        builder: RequestBuilder::new("bench-producer", arguments.request_shape(), run_id),
         brokers: brokers.into_iter().enumerate().map(broker).collect(),
         recorders: Arc::clone(&recorders),
         oneway,
@@ -96,12 +96,12 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
                 recorder_key,
                 in_flight_since: AtomicU64::new(0),
             };
-            drop(cluster.workers.spawn(TaskKind::Load, &cluster.owner, worker.run()));
+            drop(cluster.worker_tasks.spawn(TaskKind::Load, &cluster.owner, worker.run()));
         }
     }
     let overdue = move || context.overdue();
-    let sending = SendState { is_open_loop: rate.is_some(), overdue: Box::new(overdue), stored };
-    Ok(RunningLoad { cluster, targets, role, recorders, completion, sending: Some(sending) })
+    let sending = SendState { is_open_loop: rate.is_some(), overdue: Box::new(overdue), stored_count: stored };
+    Ok(RunningLoad { cluster, targets, role, recorders, completion, send_state: Some(sending) })
 }
 
 /// State of a send load that is needed, besides the recorded statistics, to compute the final results.
@@ -110,7 +110,7 @@ pub(super) struct SendState {
     /// Returns, for each broker, the requests that are due but not yet sent.
     pub(super) overdue: Box<dyn Fn() -> Vec<Option<Overdue>> + Send + Sync>,
     /// Counts the stored messages in one-way mode, where brokers send no responses.
-    pub(super) stored: Option<StoredCount>,
+    pub(super) stored_count: Option<StoredCount>,
 }
 
 impl SendContext {
@@ -151,7 +151,7 @@ impl Worker {
     /// Sends until the request limit is reached. Never returns if the load is limited only by time.
     async fn send_all(&self) {
         loop {
-            let (number, due) = self.broker().schedule.take();
+            let (number, due) = self.broker_schedule().schedule.take();
             if self.context.requests_max.is_some_and(|max| number >= max) {
                 return;
             }
@@ -192,7 +192,7 @@ impl Worker {
         let must_pause = matches!(&response, Err(error) if !matches!(error, CallError::Timeout { .. }));
         self.record(|interval| match response {
             Ok(response) if response.code == response::SUCCESS => {
-                interval.record_success(self.context.builder.messages(), bytes);
+                interval.record_success(self.context.builder.messages_per_request(), bytes);
                 interval.latency(elapsed);
             }
             response => {
@@ -215,13 +215,13 @@ impl Worker {
         loop {
             let (command, bytes) = self.context.builder.request(number, target, self.send_times(latency_start));
             match self.client.oneway(&target.address, command).await {
-                Err(CallError::Push(PushError::Full { .. })) => tokio::time::sleep(BACK_OFF).await,
+                Err(CallError::Push(PushError::Full { .. })) => tokio::time::sleep(BUFFER_FULL_PAUSE).await,
                 Err(error) => {
                     self.record(|interval| interval.record_error(&failure_reason(&Err(error))));
                     return tokio::time::sleep(ERROR_PAUSE).await;
                 }
                 Ok(()) => {
-                    let messages = self.context.builder.messages();
+                    let messages = self.context.builder.messages_per_request();
                     self.record(|interval| interval.record_success(messages, bytes));
                     // Yield, because a worker that never waits would starve the socket tasks on its thread.
                     return tokio::task::yield_now().await;
@@ -230,13 +230,13 @@ impl Worker {
         }
     }
 
-    fn broker(&self) -> &BrokerSchedule {
+    fn broker_schedule(&self) -> &BrokerSchedule {
         &self.context.brokers[self.recorder_key.0]
     }
 
     /// Picks the broker's queues round-robin.
     fn target(&self, number: u64) -> &TargetQueue {
-        let targets = &self.broker().targets;
+        let targets = &self.broker_schedule().targets;
         let index = number / self.context.brokers.len() as u64 % targets.len() as u64;
         &targets[usize::try_from(index).unwrap_or(0)]
     }
@@ -248,7 +248,7 @@ impl Worker {
     /// Returns the wall-clock timestamps for a request whose latency is measured from `latency_start`.
     fn send_times(&self, latency_start: Duration) -> SendTimes {
         let now_us = self.context.env.clock.now_micros();
-        let late = i64::try_from(self.elapsed().saturating_sub(latency_start).as_micros()).unwrap_or(0);
-        SendTimes { born: Millis(now_us / 1_000), due_us: now_us - late }
+        let delay_us = i64::try_from(self.elapsed().saturating_sub(latency_start).as_micros()).unwrap_or(0);
+        SendTimes { born: Millis(now_us / 1_000), due_us: now_us - delay_us }
     }
 }

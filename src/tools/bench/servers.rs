@@ -23,7 +23,7 @@ pub(super) struct ResourceUsage {
     /// Memory with shared pages counted once (PSS, the proportional set size); `None` if the kernel does not report it.
     pub(super) pss_bytes: Option<u64>,
     /// IDs of the processes that have exited.
-    pub(super) ended: Vec<u32>,
+    pub(super) exited_pids: Vec<u32>,
 }
 
 impl Servers {
@@ -53,7 +53,7 @@ impl Servers {
         let running = self.0.iter().filter(|process| !process.has_exited);
         let pss = running.map(|process| Usage::proportional_bytes(process.pid).ok()).sum::<Option<u64>>();
         let ended = self.0.iter().filter(|process| process.has_exited).map(|process| process.pid).collect();
-        ResourceUsage { usage, pss_bytes: pss, ended }
+        ResourceUsage { usage, pss_bytes: pss, exited_pids: ended }
     }
 }
 
@@ -85,17 +85,17 @@ mod tests {
         let (mut child, mut other) = (sleep(), sleep());
         let mut servers = Servers::find(&[child.id(), other.id()]).unwrap();
         let both = servers.resource_usage();
-        assert!(both.usage.threads == 2 && both.ended.is_empty() && both.pss_bytes.is_some());
+        assert!(both.usage.threads == 2 && both.exited_pids.is_empty() && both.pss_bytes.is_some());
         child.kill().unwrap();
         // The parent has not reaped the child yet, so it remains in `/proc` as a zombie.
         while !Usage::has_exited(child.id()) {
             std::thread::yield_now();
         }
         let one = servers.resource_usage();
-        assert_eq!(one.ended, [child.id()]);
+        assert_eq!(one.exited_pids, [child.id()]);
         assert!(one.usage.cpu >= both.usage.cpu && one.usage.threads == 1);
         child.wait().unwrap();
-        assert_eq!(servers.resource_usage().ended, [child.id()]);
+        assert_eq!(servers.resource_usage().exited_pids, [child.id()]);
         assert!(Servers::find(&[child.id()]).is_err());
         other.kill().and_then(|()| other.wait()).unwrap();
     }

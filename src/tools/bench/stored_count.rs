@@ -26,13 +26,13 @@ impl StoredCount {
     pub(super) async fn before(cluster: &Cluster, brokers: &[Vec<TargetQueue>]) -> Result<StoredCount, Error> {
         let mut before = Vec::new();
         for targets in brokers {
-            before.push(total_messages(cluster, targets).await?);
+            before.push(fetch_max_offset_sum(cluster, targets).await?);
         }
         Ok(StoredCount { brokers: brokers.to_vec(), before })
     }
 
     /// Waits until the brokers have stopped storing messages that were already sent.
-    pub(super) async fn settle(&self, cluster: &Cluster) {
+    pub(super) async fn wait_for_pending_messages(&self, cluster: &Cluster) {
         for targets in &self.brokers {
             if let Err(error) = wait_until_settled(cluster, targets, u64::MAX).await {
                 tracing::debug!(%error, "cannot fetch the max offsets of the queues");
@@ -41,7 +41,7 @@ impl StoredCount {
     }
 
     /// After the load, counts messages that were sent but not stored as failures.
-    pub(super) async fn correct_results(&self, cluster: &Cluster, sent: &mut [IntervalStats]) {
+    pub(super) async fn count_unstored_as_failed(&self, cluster: &Cluster, sent: &mut [IntervalStats]) {
         for ((targets, before), sent) in self.brokers.iter().zip(&self.before).zip(sent) {
             match wait_until_settled(cluster, targets, before + sent.messages).await {
                 Ok(after) => sent.limit_to_stored(after.saturating_sub(*before), "not stored by the broker"),
@@ -53,17 +53,17 @@ impl StoredCount {
 
 /// Polls the sum of the queues' max offsets until it reaches `expected` or stops changing, and returns it.
 async fn wait_until_settled(cluster: &Cluster, targets: &[TargetQueue], expected: u64) -> Result<u64, Error> {
-    let (mut last, mut unchanged) = (total_messages(cluster, targets).await?, Duration::ZERO);
+    let (mut last, mut unchanged) = (fetch_max_offset_sum(cluster, targets).await?, Duration::ZERO);
     while last < expected && unchanged < SETTLE_TIME {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let now = total_messages(cluster, targets).await?;
+        let now = fetch_max_offset_sum(cluster, targets).await?;
         unchanged = if now == last { unchanged + POLL_INTERVAL } else { Duration::ZERO };
         last = now;
     }
     Ok(last)
 }
 
-async fn total_messages(cluster: &Cluster, targets: &[TargetQueue]) -> Result<u64, Error> {
+async fn fetch_max_offset_sum(cluster: &Cluster, targets: &[TargetQueue]) -> Result<u64, Error> {
     let max_offsets = cluster.map_concurrently(targets, async |target| max_offset(cluster, target).await).await?;
     Ok(max_offsets.iter().sum())
 }

@@ -57,7 +57,7 @@ impl LogFiles {
     }
 
     /// Returns the number of files.
-    pub(super) fn len(&self) -> usize {
+    pub(super) fn file_count(&self) -> usize {
         self.files.len()
     }
 
@@ -119,7 +119,7 @@ impl Reader<'_> {
     }
 
     /// Returns the number of bytes from the current position to the end of its file.
-    pub(super) fn remaining(&self) -> usize {
+    pub(super) fn remaining_in_file(&self) -> usize {
         usize::try_from(self.file_end() - self.position).unwrap_or(0)
     }
 
@@ -131,7 +131,7 @@ impl Reader<'_> {
     /// Refills the buffer with at least `needed` bytes from the current position. Returns false if fewer remain in the
     /// current file.
     pub(super) fn fill(&mut self, needed: usize) -> Result<bool, Error> {
-        let remaining = self.remaining();
+        let remaining = self.remaining_in_file();
         if needed > remaining {
             return Ok(false);
         }

@@ -25,7 +25,7 @@ use crate::store::record::{has_property_crc, update_property_crc};
 /// transactions end within minutes.
 const HALF_MESSAGES_MAX: usize = 1 << 20;
 
-const PHYSICAL_OFFSET_AT: usize = 28;
+const PHYSICAL_OFFSET_FIELD_START: usize = 28;
 
 /// The new position of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl Relocator {
     }
 
     /// Records that the preceding ordinary commit log was copied unchanged up to `end`.
-    pub(super) fn keep_up_to(&mut self, end: PhysicalOffset) {
+    pub(super) fn mark_copied_up_to(&mut self, end: PhysicalOffset) {
         (self.end, self.unmoved_below) = (end, end);
     }
 
@@ -91,10 +91,10 @@ impl Relocator {
         let start = out.len();
         out.extend_from_slice(record.bytes);
         let moved = &mut out[start..];
-        put(moved, PHYSICAL_OFFSET_AT, at);
+        write_offset_field(moved, PHYSICAL_OFFSET_FIELD_START, at);
         if record.prepared_transaction_offset.0 != 0 {
             let half = self.take_half_offset(record.prepared_transaction_offset);
-            put(moved, prepared_offset_at(record.sys_flag), half);
+            write_offset_field(moved, prepared_offset_at(record.sys_flag), half);
         }
         if has_property_crc(record.bytes) {
             update_property_crc(moved);
@@ -131,7 +131,7 @@ fn prepared_offset_at(sys_flag: i32) -> usize {
     48 + host(BORN_HOST_V6) + 8 + host(STORE_HOST_V6) + 4
 }
 
-fn put(record: &mut [u8], at: usize, position: PhysicalOffset) {
+fn write_offset_field(record: &mut [u8], at: usize, position: PhysicalOffset) {
     record[at..at + 8].copy_from_slice(&position.0.to_be_bytes());
 }
 
@@ -191,7 +191,11 @@ mod tests {
     fn a_committed_transaction_points_to_its_half_message() {
         let mut relocator = Relocator::new(PhysicalOffset(0), SEGMENT);
         let half = Message { topic: topic_name::TRANSACTION_HALF, ..Message::default() };
-        let commit = |prepared| Message { prepared, sys_flag: sys_flag::TRANSACTION_COMMIT, ..Message::default() };
+        let commit = |prepared| Message {
+            prepared_transaction_offset: prepared,
+            sys_flag: sys_flag::TRANSACTION_COMMIT,
+            ..Message::default()
+        };
         relocate(&mut relocator, &record(48, &Message::default()));
         let (relocation, _) = relocate(&mut relocator, &record(300, &half));
         let (moved, bytes) = relocate(&mut relocator, &record(500, &commit(300)));
@@ -205,8 +209,9 @@ mod tests {
     #[test]
     fn offsets_into_the_copied_commit_log_are_unchanged() {
         let mut relocator = Relocator::new(PhysicalOffset(1024), SEGMENT);
-        relocator.keep_up_to(PhysicalOffset(3072));
-        let commit = Message { prepared: 1500, sys_flag: sys_flag::TRANSACTION_COMMIT, ..Message::default() };
+        relocator.mark_copied_up_to(PhysicalOffset(3072));
+        let commit =
+            Message { prepared_transaction_offset: 1500, sys_flag: sys_flag::TRANSACTION_COMMIT, ..Message::default() };
         let (relocation, bytes) = relocate(&mut relocator, &record(3072 + 48, &commit));
         assert_eq!((relocation.at, bytes), (PhysicalOffset(3072), record(3072, &commit)));
     }

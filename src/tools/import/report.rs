@@ -33,7 +33,7 @@ pub(super) fn members_table(lines: &[MemberLine<'_>], chosen: usize) -> String {
             "{root:width$}  {:>9}  {:>10}  {:>9}  {:>12}  {}",
             number(term),
             number(index),
-            known(line.candidate.committed),
+            known(line.candidate.committed_index),
             number(line.term),
             if line.crashed { "a crash or kill" } else { "a graceful shutdown" }
         );
@@ -74,18 +74,18 @@ pub(super) struct ImportSummary<'a> {
     pub(super) from: &'a Path,
     pub(super) to: &'a Path,
     pub(super) end: &'a ScanEnd,
-    pub(super) committed: i64,
+    pub(super) committed_index: i64,
     /// Whether the imported member was not the last leader.
     pub(super) was_follower: bool,
     pub(super) stats: &'a ImportStats,
     /// Start and end offsets of the new log.
-    pub(super) log: (PhysicalOffset, PhysicalOffset),
+    pub(super) log_range: (PhysicalOffset, PhysicalOffset),
     pub(super) open_transactions: usize,
     pub(super) missing_half_messages: u64,
     /// Topics that have messages but are missing from topics.json.
     pub(super) unknown_topics: &'a [String],
     /// Number of config files copied.
-    pub(super) config_files: usize,
+    pub(super) config_file_count: usize,
     /// Whether entries after a corruption were discarded because of `--cut-damaged`.
     pub(super) truncated: bool,
     /// The `[[broker]]` table.
@@ -100,12 +100,16 @@ pub(super) fn summary(outcome: &ImportSummary<'_>) -> String {
     let (topics, queues) = stats.topic_and_queue_counts();
     let mut text = format!("imported       {}\ninto           {}\n", outcome.from.display(), outcome.to.display());
     let _ = writeln!(text, "messages       {} of {topics} topics in {queues} queues", stats.messages);
-    let _ = writeln!(text, "bytes          {}, the log goes from {} to {}", stats.bytes, outcome.log.0, outcome.log.1);
+    let _ = writeln!(
+        text,
+        "bytes          {}, the log goes from {} to {}",
+        stats.bytes, outcome.log_range.0, outcome.log_range.1
+    );
     if let Some(last) = outcome.end.last {
-        let committed = if outcome.committed < 0 { "nothing" } else { &outcome.committed.to_string() };
+        let committed = if outcome.committed_index < 0 { "nothing" } else { &outcome.committed_index.to_string() };
         let _ = writeln!(text, "last entry     {} of term {}, known as committed: {committed}", last.index, last.term);
     }
-    let _ = writeln!(text, "config files   {}", outcome.config_files);
+    let _ = writeln!(text, "config files   {}", outcome.config_file_count);
     for note in notes(outcome) {
         let _ = writeln!(text, "note           {note}");
     }
@@ -130,8 +134,8 @@ fn notes(outcome: &ImportSummary<'_>) -> Vec<String> {
                 .to_owned(),
         );
     }
-    let uncommitted = end.last.map_or(0, |last| last.index.saturating_sub(outcome.committed));
-    if uncommitted > 0 && outcome.committed >= 0 {
+    let uncommitted = end.last.map_or(0, |last| last.index.saturating_sub(outcome.committed_index));
+    if uncommitted > 0 && outcome.committed_index >= 0 {
         notes.push(format!(
             "{uncommitted} entries are newer than what this member knew to be committed; they are imported, since \
              they may have been acknowledged. A producer whose send failed may find its message"
@@ -148,7 +152,7 @@ fn notes(outcome: &ImportSummary<'_>) -> Vec<String> {
             notes.push(format!("{count} {text}"));
         }
     };
-    note(stats.skipped, "internal DLedger entries carry no message and were skipped");
+    note(stats.skipped_entries, "internal DLedger entries carry no message and were skipped");
     note(stats.missing_offsets, "queue offsets are missing within queues; consumers skip them");
     note(
         stats.offset_restarts,
@@ -183,7 +187,7 @@ mod tests {
     fn line(root: &'static str, last: Option<(i64, i64)>, crashed: bool) -> MemberLine<'static> {
         let last = last.map(|(term, index)| EntryId { term, index });
         let candidate =
-            Candidate { last, votes: 0, self_vote_term: None, committed: last.map_or(-1, |last| last.index - 2) };
+            Candidate { last, votes: 0, self_vote_term: None, committed_index: last.map_or(-1, |last| last.index - 2) };
         MemberLine { root: Path::new(root), candidate, term: last.map(|last| last.term + 1), crashed }
     }
 
@@ -207,21 +211,21 @@ mod tests {
     #[test]
     fn the_summary_lists_findings_and_next_steps() {
         let mut stats = ImportStats::default();
-        (stats.messages, stats.bytes, stats.skipped) = (3, 400, 1);
+        (stats.messages, stats.bytes, stats.skipped_entries) = (3, 400, 1);
         let last = Some(EntryId { term: 2, index: 12 });
         let end = ScanEnd { at: PhysicalOffset(700), last, corruption: Some(EntryCorruption::Magic(7)) };
         let outcome = ImportSummary {
             from: Path::new("/n0"),
             to: Path::new("/new"),
             end: &end,
-            committed: 10,
+            committed_index: 10,
             was_follower: true,
             stats: &stats,
-            log: (PhysicalOffset(0), PhysicalOffset(400)),
+            log_range: (PhysicalOffset(0), PhysicalOffset(400)),
             open_transactions: 0,
             missing_half_messages: 0,
             unknown_topics: &["gone".to_owned()],
-            config_files: 4,
+            config_file_count: 4,
             truncated: false,
             broker_toml: "[[broker]]\n",
             has_conf: true,

@@ -72,7 +72,7 @@ pub fn run(arguments: &Arguments, context: &mut ImportContext<'_>) -> Result<Str
 /// Chooses the member to import and prints the table of members.
 fn choose_source<'a>(sources: &'a [Source], context: &mut ImportContext<'_>) -> Result<&'a Source, ImportError> {
     let candidates: Vec<_> = sources.iter().map(|source| source.candidate(sources)).collect();
-    let index = selection::newest(&candidates);
+    let index = selection::index_of_newest(&candidates);
     let lines: Vec<MemberLine<'_>> = sources
         .iter()
         .zip(&candidates)
@@ -108,11 +108,11 @@ impl Import<'_> {
         self.check_preceding_log()?;
         let topics = read_topic_names(context.disk.as_ref(), &source.root.join("config"))?;
         let settings = self.settings(context)?;
-        let files = source.dledger_log.len() + source.preceding_log.len();
+        let files = source.dledger_log.file_count() + source.preceding_log.file_count();
         let bytes = source.dledger_log.file_bytes().unsigned_abs();
         self.target.create_dirs(bytes.saturating_mul(files as u64 - 1))?;
         let config_files = self.copy_config(context.disk.as_ref())?;
-        let mut copier = Copier::new(source, context, &self.target.commit_log());
+        let mut copier = Copier::new(source, context, &self.target.commit_log_dir());
         copier.copy_preceding_log(source)?;
         let end = copier.copy_entries(source)?;
         if end != source.end {
@@ -126,16 +126,16 @@ impl Import<'_> {
             from: &source.root,
             to: self.to,
             end: &end,
-            committed: source.committed,
+            committed_index: source.committed_index,
             was_follower: !source.voted_for_itself(),
             stats: &stats,
-            log: (log_start(source), relocator.end()),
+            log_range: (log_start(source), relocator.end()),
             open_transactions: relocator.open_transactions(),
             missing_half_messages: relocator.missing_half_messages(),
             unknown_topics: &unknown_topics(&stats, &topics),
-            config_files,
+            config_file_count: config_files,
             truncated: self.discards_entries_after(&end)?,
-            broker_toml: &settings.lines,
+            broker_toml: &settings.broker_toml,
             has_conf: self.arguments.conf.is_some(),
         };
         Ok(report::summary(&outcome))
@@ -182,7 +182,7 @@ impl Import<'_> {
     /// Fails if any member's committed index is beyond the last entry of the chosen log.
     fn check_committed(&self) -> Result<(), ImportError> {
         let last = self.source.end.last.map_or(-1, |last| last.index);
-        let committed: Vec<i64> = self.sources.iter().map(|source| source.committed).collect();
+        let committed: Vec<i64> = self.sources.iter().map(|source| source.committed_index).collect();
         match selection::member_committed_beyond(&committed, last).filter(|_| !self.arguments.cut_damaged) {
             None => Ok(()),
             Some(index) => Err(ImportError::CommittedEntriesMissing {
@@ -212,14 +212,14 @@ impl Import<'_> {
     /// Copies the topic, group and offset files, and `timercheck`, which records which timers have been delivered.
     /// Returns the number of files.
     fn copy_config(&self, disk: &dyn Disk) -> Result<usize, ImportError> {
-        let (from, to) = (self.source.root.join("config"), self.target.root().join("config"));
+        let (from, to) = (self.source.root.join("config"), self.target.staging_root().join("config"));
         disk.create_dir(&to).map_err(ImportError::io("create", &to))?;
         let mut entries = disk.list(&from).map_err(ImportError::io("list", &from))?;
         entries.retain(|entry| {
             !entry.is_dir && [".json", ".json.bak", "timercheck"].iter().any(|end| entry.name.ends_with(end))
         });
         for entry in &entries {
-            self.target.copy(&from.join(&entry.name), &to, &entry.name)?;
+            self.target.copy_config_file(&from.join(&entry.name), &to, &entry.name)?;
         }
         Ok(entries.len())
     }
@@ -234,11 +234,11 @@ impl Import<'_> {
     ) -> Result<(), ImportError> {
         (context.log)(&format!("{} messages written, building consume queues and index", stats.messages));
         let mut store = broker.store;
-        store.root = self.target.root().to_owned();
-        store.commit_log = self.target.commit_log();
+        store.root = self.target.staging_root().to_owned();
+        store.commit_log = self.target.commit_log_dir();
         let path = store.commit_log.clone();
         let options = Options::new(store, broker.delay_levels);
-        let (found, end) = self.target.build(options, context.now, context.log)?;
+        let (found, end) = self.target.build_queues_and_index(options, context.now, context.log)?;
         if (found, end) != (stats.messages, relocator.end()) {
             return Err(ImportError::VerificationFailed {
                 path,
@@ -289,7 +289,7 @@ struct Copier<'a> {
     log: &'a mut dyn FnMut(&str),
     /// Start and end offsets of the source log.
     source_range: (PhysicalOffset, PhysicalOffset),
-    last_reported: PhysicalOffset,
+    last_reported_offset: PhysicalOffset,
 }
 
 impl<'a> Copier<'a> {
@@ -302,7 +302,7 @@ impl<'a> Copier<'a> {
             now: context.now,
             log: &mut *context.log,
             source_range: (start, source.end.at),
-            last_reported: start,
+            last_reported_offset: start,
         }
     }
 
@@ -333,7 +333,7 @@ impl<'a> Copier<'a> {
             }
         }
         if !files.is_empty() {
-            self.relocator.keep_up_to(files.end());
+            self.relocator.mark_copied_up_to(files.end());
         }
         Ok(())
     }
@@ -347,12 +347,13 @@ impl<'a> Copier<'a> {
     fn copy_entry(&mut self, entry: &Entry<'_>, at: PhysicalOffset) -> Result<(), ImportError> {
         self.log(at);
         if entry.kind == EntryKind::Internal {
-            self.stats.skipped += 1;
+            self.stats.skipped_entries += 1;
             return Ok(());
         }
         let at = at + HEADER_BYTES as i64;
-        let misplaced = |reason: String| ImportError::RelocationFailed { at, reason };
-        let record = RecordView::parse(entry.body, BodyCrc::Trust).map_err(|error| misplaced(error.to_string()))?;
+        let relocation_error = |reason: String| ImportError::RelocationFailed { at, reason };
+        let record =
+            RecordView::parse(entry.body, BodyCrc::Trust).map_err(|error| relocation_error(error.to_string()))?;
         self.stats.add_record(&record, self.now);
         let mut moved = bytes::BytesMut::new();
         let relocation = self.relocator.relocate(&record, &mut moved);
@@ -361,14 +362,14 @@ impl<'a> Copier<'a> {
         }
         match record::parse_at(&moved, relocation.at, BodyCrc::Check) {
             RecordParseResult::Record(_) => self.output.buffer()?.extend_from_slice(&moved),
-            found => return Err(misplaced(format!("{found:?}"))),
+            found => return Err(relocation_error(format!("{found:?}"))),
         }
         Ok(())
     }
 
     fn log(&mut self, at: PhysicalOffset) {
-        if at - self.last_reported >= PROGRESS_INTERVAL_BYTES {
-            self.last_reported = at;
+        if at - self.last_reported_offset >= PROGRESS_INTERVAL_BYTES {
+            self.last_reported_offset = at;
             let (done, all) = (at - self.source_range.0, self.source_range.1 - self.source_range.0);
             (self.log)(&format!("log: {done} of {all} bytes, {} messages", self.stats.messages));
         }

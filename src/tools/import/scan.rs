@@ -29,7 +29,7 @@ pub(super) fn scan_entries(
     let (mut reader, mut last) = (files.reader(from), None);
     while !reader.is_at_end() {
         let (bytes, at) = (reader.bytes(), reader.position());
-        match dledger_entry::parse(&bytes, at, reader.remaining(), last) {
+        match dledger_entry::parse(&bytes, at, reader.remaining_in_file(), last) {
             ParsedEntry::Entry(entry) => {
                 visit(&entry, at)?;
                 last = Some(entry.id);
@@ -72,7 +72,7 @@ pub(super) fn find_entry_after(files: &LogFiles, end: &ScanEnd) -> Result<Option
     // Start one byte later, because the corrupt entry at `end` may have a valid header.
     let mut reader = files.reader(end.at + 1);
     while !reader.is_at_end() {
-        while reader.remaining() >= HEADER_BYTES && reader.fill(HEADER_BYTES)? {
+        while reader.remaining_in_file() >= HEADER_BYTES && reader.fill(HEADER_BYTES)? {
             let chunk = reader.bytes();
             let (bytes, header_positions) = (&chunk[..], chunk.len() - HEADER_BYTES + 1);
             if bytes.iter().all(|byte| *byte == 0) {

@@ -16,11 +16,11 @@ pub(super) struct Candidate {
     /// election did too.
     pub(super) self_vote_term: Option<i64>,
     /// The committed index, or -1 if unknown.
-    pub(super) committed: i64,
+    pub(super) committed_index: i64,
 }
 
 /// Returns the position in `members` of the member to import. The first member wins a tie.
-pub(super) fn newest(members: &[Candidate]) -> usize {
+pub(super) fn index_of_newest(members: &[Candidate]) -> usize {
     let rank = |index: usize| (members[index].last, members[index].votes, members[index].self_vote_term);
     (1..members.len()).fold(0, |best, index| if rank(index) > rank(best) { index } else { best })
 }
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     fn ending_at(term: i64, index: i64) -> Candidate {
-        Candidate { last: Some(EntryId { term, index }), votes: 0, self_vote_term: None, committed: -1 }
+        Candidate { last: Some(EntryId { term, index }), votes: 0, self_vote_term: None, committed_index: -1 }
     }
 
     fn voted(candidate: Candidate, votes: usize, self_vote_term: i64) -> Candidate {
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn members_rank_by_term_index_leadership_and_argument_order() {
-        let check = |members: &[Candidate], chosen: usize| assert_eq!(newest(members), chosen, "{members:?}");
+        let check = |members: &[Candidate], chosen: usize| assert_eq!(index_of_newest(members), chosen, "{members:?}");
         let empty = Candidate { last: None, ..ending_at(0, 0) };
         check(&[ending_at(1, 10)], 0);
         check(&[voted(ending_at(1, 10), 2, 3), ending_at(1, 12), ending_at(1, 11)], 1);

@@ -14,7 +14,7 @@ const PLACEHOLDER_BROKER_NAME: &str = "the-name-it-had";
 /// The `[[broker]]` table of the new store.
 pub(super) struct Settings {
     /// The text to add to container.toml.
-    pub(super) lines: String,
+    pub(super) broker_toml: String,
     pub(super) broker: config::Broker,
     pub(super) warnings: config::Warnings,
 }
@@ -58,7 +58,7 @@ pub(super) fn settings(
     let name = Path::new("the import's container.toml");
     let (mut config, warnings) = Config::load(name, lines.as_bytes(), host_env).map_err(ImportError::Settings)?;
     let broker = config.brokers.remove(0);
-    Ok(Settings { lines, broker, warnings })
+    Ok(Settings { broker_toml: lines, broker, warnings })
 }
 
 /// Returns the size of the source's consume queue files, or `None` if it has none. The size of a valid file is a

@@ -25,7 +25,7 @@ use crate::env::{Disk, LockGuard};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SourceLocation {
     pub(super) root: PathBuf,
-    data: Vec<PathBuf>,
+    data_dirs: Vec<PathBuf>,
     commit_log: Option<PathBuf>,
 }
 
@@ -35,11 +35,11 @@ impl SourceLocation {
         let invalid = |reason| ImportError::InvalidFrom { given: given.to_owned(), reason };
         let mut parts = given.split(',');
         let root = parts.next().filter(|root| !root.is_empty()).ok_or_else(|| invalid("the root is missing"))?;
-        let mut location = SourceLocation { root: current_dir.join(root), data: Vec::new(), commit_log: None };
+        let mut location = SourceLocation { root: current_dir.join(root), data_dirs: Vec::new(), commit_log: None };
         for part in parts {
             match part.split_once('=') {
                 Some((_, "")) | None => return Err(invalid("a directory is missing")),
-                Some(("data", dir)) => location.data.push(current_dir.join(dir)),
+                Some(("data", dir)) => location.data_dirs.push(current_dir.join(dir)),
                 Some(("commitlog", dir)) => location.commit_log = Some(current_dir.join(dir)),
                 Some(_) => return Err(invalid("only data= and commitlog= are known")),
             }
@@ -62,11 +62,11 @@ pub(super) struct Source {
     /// The member's `currTerm`; `None` if the file is missing.
     pub(super) term: Option<i64>,
     /// The member's `committedIndex`, or -1 if unknown. It can lag the real value by a few seconds.
-    pub(super) committed: i64,
+    pub(super) committed_index: i64,
     /// The member's `dLegerSelfId`, taken from the name of the DLedger directory.
     id: Option<String>,
     /// The member's `voteLeader`: the candidate that it voted for in its current term.
-    vote: Option<String>,
+    voted_for: Option<String>,
     /// Whether the broker exited without a graceful shutdown.
     pub(super) crashed: bool,
     /// The index of the last entry, as recorded by a graceful shutdown.
@@ -102,8 +102,8 @@ impl Source {
             end: scan::find_end(&entries)?,
             term: numeric_property(&term, "currTerm"),
             id: dledger_dir.as_deref().and_then(id).map(str::to_owned),
-            vote: property(&term, "voteLeader").map(str::to_owned),
-            committed: numeric_property(&checkpoint, "committedIndex").unwrap_or(-1),
+            voted_for: property(&term, "voteLeader").map(str::to_owned),
+            committed_index: numeric_property(&checkpoint, "committedIndex").unwrap_or(-1),
             stopped_at: numeric_property(&checkpoint, "endIndex").filter(|_| !crashed),
             commit_log,
             crashed,
@@ -116,18 +116,18 @@ impl Source {
 
     /// Returns this member's election state, counting the votes of the members in `all`.
     pub(super) fn candidate(&self, all: &[Source]) -> Candidate {
-        let votes = all.iter().filter(|other| self.id.is_some() && other.vote == self.id).count();
+        let votes = all.iter().filter(|other| self.id.is_some() && other.voted_for == self.id).count();
         Candidate {
             last: self.end.last,
             votes,
             self_vote_term: self.term.filter(|_| self.voted_for_itself()),
-            committed: self.committed,
+            committed_index: self.committed_index,
         }
     }
 
     /// Returns whether this member was the leader or a candidate in its last term.
     pub(super) fn voted_for_itself(&self) -> bool {
-        self.id.is_some() && self.vote == self.id
+        self.id.is_some() && self.voted_for == self.id
     }
 
     /// Returns whether a graceful shutdown recorded the entry before `end` as the last one. Any later bytes are then
@@ -142,7 +142,7 @@ fn dledger_dirs(disk: &dyn Disk, location: &SourceLocation) -> Result<(Option<Pa
     let mut names = disk.list(&location.root).map_err(ImportError::io("list", &location.root))?;
     names.retain(|entry| entry.is_dir && entry.name.starts_with("dledger-"));
     let dledger_dir: Vec<PathBuf> = names.iter().map(|entry| location.root.join(&entry.name)).collect();
-    match (dledger_dir.as_slice(), location.data.as_slice()) {
+    match (dledger_dir.as_slice(), location.data_dirs.as_slice()) {
         ([dledger_dir], []) => Ok((Some(dledger_dir.clone()), vec![dledger_dir.join("data")])),
         ([dledger_dir], data) => Ok((Some(dledger_dir.clone()), data.to_vec())),
         ([], []) => Ok((None, Vec::new())),
@@ -195,7 +195,7 @@ mod tests {
         let parse = |given| SourceLocation::parse(given, Path::new("/now"));
         let location = |root: &str, data: &[&str], commit_log: Option<&str>| SourceLocation {
             root: root.into(),
-            data: data.iter().map(PathBuf::from).collect(),
+            data_dirs: data.iter().map(PathBuf::from).collect(),
             commit_log: commit_log.map(PathBuf::from),
         };
         assert_eq!(parse("/a").unwrap(), location("/a", &[], None));

@@ -16,7 +16,7 @@ pub(super) struct ImportStats {
     /// Total size of the message records.
     pub(super) bytes: u64,
     /// Number of DLedger-internal entries, which carry no message and are not imported.
-    pub(super) skipped: u64,
+    pub(super) skipped_entries: u64,
     /// Number of queue offsets that are missing within queues.
     pub(super) missing_offsets: u64,
     /// Number of times that a queue offset went backwards because its topic was deleted and recreated.

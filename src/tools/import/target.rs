@@ -18,7 +18,7 @@ use crate::store::layout;
 use crate::store::{Event, Store};
 
 /// Size at which the write buffer is written to the file.
-const WRITE_BYTES: usize = 4 << 20;
+const WRITE_BUFFER_BYTES: usize = 4 << 20;
 /// Interval between progress reports while the consume queues and the index are built.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -57,18 +57,18 @@ impl Target {
     }
 
     /// Returns the staging directory.
-    pub(super) fn root(&self) -> &Path {
+    pub(super) fn staging_root(&self) -> &Path {
         &self.staging_dir
     }
 
     /// Returns the commit log directory within the staging directory.
-    pub(super) fn commit_log(&self) -> PathBuf {
+    pub(super) fn commit_log_dir(&self) -> PathBuf {
         self.staging_dir.join("commitlog")
     }
 
     /// Creates the directories and checks that `needed` bytes are free.
     pub(super) fn create_dirs(&self, needed: u64) -> Result<(), ImportError> {
-        let commit_log = self.commit_log();
+        let commit_log = self.commit_log_dir();
         self.disk.create_dir(&commit_log).map_err(ImportError::io("create", &commit_log))?;
         let space = self.disk.space(&self.staging_dir).map_err(ImportError::io("inspect", &self.staging_dir))?;
         if space.available < needed {
@@ -79,7 +79,7 @@ impl Target {
     }
 
     /// Copies a file of the source's `config` directory to `dir`.
-    pub(super) fn copy(&self, from: &Path, dir: &Path, name: &str) -> Result<(), ImportError> {
+    pub(super) fn copy_config_file(&self, from: &Path, dir: &Path, name: &str) -> Result<(), ImportError> {
         let content = self.disk.read(from).map_err(ImportError::io("read", from))?;
         let path = dir.join(name);
         self.disk.replace(&path, &content, None).map_err(ImportError::io("write", &path))
@@ -94,7 +94,7 @@ impl Target {
 
     /// Rebuilds the consume queues and the index from the commit log, as broker recovery does, which validates every
     /// record again. Then shuts the store down gracefully. Returns the number of messages found and the end of the log.
-    pub(super) fn build(
+    pub(super) fn build_queues_and_index(
         &self,
         options: Options,
         now: Millis,
@@ -196,7 +196,7 @@ impl CommitLogWriter {
     /// Returns the buffer to append records to, after writing it out if it is full. The caller must not append beyond
     /// the end of the current file.
     pub(super) fn buffer(&mut self) -> Result<&mut BytesMut, Error> {
-        if self.buffer.len() >= WRITE_BYTES {
+        if self.buffer.len() >= WRITE_BUFFER_BYTES {
             self.write()?;
         }
         Ok(&mut self.buffer)

@@ -44,7 +44,7 @@ struct Member {
     data: Vec<u8>,
     id: EntryId,
     /// Start offset of each entry.
-    entries: Vec<usize>,
+    entry_offsets: Vec<usize>,
     queue_offset: i64,
 }
 
@@ -56,7 +56,7 @@ impl Member {
         fs::write(root.join("config/consumerOffset.json"), r#"{"offsetTable":{"TopicTest@g":{1:3}}}"#).unwrap();
         fs::write(root.join("config/timercheck"), "of another place").unwrap();
         let id = EntryId { term: 2, index: 0 };
-        Member { root, start: 0, data: Vec::new(), id, entries: Vec::new(), queue_offset: 0 }
+        Member { root, start: 0, data: Vec::new(), id, entry_offsets: Vec::new(), queue_offset: 0 }
     }
 
     /// Starts the log at the given position, index and queue offset, as if earlier data had been deleted or were an
@@ -69,14 +69,14 @@ impl Member {
         self.start + self.data.len()
     }
 
-    fn entry(&mut self, magic: i32, size: usize, body: impl FnOnce(usize) -> Vec<u8>) {
+    fn append_entry(&mut self, magic: i32, size: usize, body: impl FnOnce(usize) -> Vec<u8>) {
         let remaining = FILE_BYTES - self.position() % FILE_BYTES;
         if 48 + size + 8 > remaining {
             self.data.extend([(-1i32).to_be_bytes(), i32::try_from(remaining).unwrap().to_be_bytes()].concat());
             self.data.resize(self.data.len() - 8 + remaining, 0);
         }
         let position = self.position();
-        self.entries.push(position);
+        self.entry_offsets.push(position);
         self.data.extend(encode_entry(magic, self.id, position as i64, &body(position + 48)));
         self.id.index += 1;
     }
@@ -87,31 +87,31 @@ impl Member {
             let body = vec![b'b'; *len];
             let message = Message { body: &body, queue_offset: self.queue_offset, ..Message::default() };
             let size = record(0, &message).len();
-            self.entry(1, size, |at| record(at as i64, &message));
+            self.append_entry(1, size, |at| record(at as i64, &message));
             self.queue_offset += 1;
         }
         self
     }
 
     fn internal_entry(mut self, magic: i32) -> Member {
-        self.entry(magic, 10, |_| vec![7; 10]);
+        self.append_entry(magic, 10, |_| vec![7; 10]);
         self
     }
 
     /// Writes DLedger's checkpoint with the given `committedIndex` and `endIndex`. The last argument is `true` for a
     /// graceful shutdown; `false` also writes the `abort` file that a crash leaves.
-    fn checkpoint(self, committed: i64, end: i64, stopped: bool) -> Member {
+    fn checkpoint(self, committed: i64, end: i64, is_graceful_shutdown: bool) -> Member {
         let dledger_dir = self.root.join("dledger-n0");
         fs::create_dir_all(&dledger_dir).unwrap();
         fs::write(dledger_dir.join("checkpoint"), format!("committedIndex={committed}\nendIndex={end}\n")).unwrap();
-        if !stopped {
+        if !is_graceful_shutdown {
             fs::write(self.root.join("abort"), "").unwrap();
         }
         self
     }
 
     fn corrupt(mut self, entry: usize, at: usize, with: &[u8]) -> Member {
-        let at = self.entries[entry] - self.start + at;
+        let at = self.entry_offsets[entry] - self.start + at;
         self.data[at..at + with.len()].copy_from_slice(with);
         self
     }
@@ -288,7 +288,7 @@ fn corruption_before_later_entries_fails_unless_truncation_is_requested() {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
         let member = Member::new(directory.path(), "a").messages(&[850; 11]).checkpoint(10, 10, false);
-        let (bad, next) = (member.entries[entry] as i64, member.entries[entry + 1] as i64);
+        let (bad, next) = (member.entry_offsets[entry] as i64, member.entry_offsets[entry + 1] as i64);
         let member = member.corrupt(entry, at, with).write_files();
         match member.import(&to) {
             Err(ImportError::Corrupt { at, next_entry: behind, corruption, .. }) => {

@@ -278,7 +278,7 @@ pub async fn start(
         members: watch::channel(None).1,
         escapes: mailbox::bounded(1).0,
         name_servers: Box::new(Vec::new),
-        envelopes,
+        outgoing_raft_messages: envelopes,
         local_links,
     };
     let env = Env { tasks: Tasks::new(), ..env.clone() };

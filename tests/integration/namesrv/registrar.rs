@@ -25,7 +25,7 @@ fn registration(name: &str, version: i64, names: &[&str]) -> Registration {
         queries_members: false,
         period: Duration::from_secs(10),
         timeout: Duration::from_secs(10),
-        force: true,
+        force_register: true,
         body: registration_body(version, names),
     }
 }
@@ -136,8 +136,8 @@ fn member(id: i64, pre_online: bool, old_name_servers: bool) -> Registration {
         is_pre_online: pre_online,
         heartbeat_interval: Duration::from_secs(1),
         not_active_timeout: Duration::from_secs(10),
-        member_period: Duration::from_secs(3_600),
-        old_name_servers,
+        member_query_interval: Duration::from_secs(3_600),
+        uses_legacy_requests: old_name_servers,
     };
     let topics = ["T", "rmq_sys_SYNC_BROKER_MEMBER_a"];
     Registration {

@@ -314,7 +314,7 @@ fn manual_deletion_of_expired_files_ignores_delete_when() {
         0,
         "nothing may be deleted outside deleteWhen while there is enough space"
     );
-    world.store().delete_expired();
+    world.store().request_expired_deletion();
     world.run_until_idle();
     assert!(world.view().usage().log_start.0 > 0);
     world.check();
@@ -344,7 +344,7 @@ fn manual_cleanup_deletes_obsolete_queue_files() {
     let before = files(&world);
     world.run_until_idle();
     assert_eq!(files(&world), before, "obsolete queue files must stay until a cleanup is requested");
-    world.store().clean_queues();
+    world.store().request_queue_cleanup();
     world.run_until_idle();
     let first = world.view().queue_range("t", QueueId(0)).min.0;
     let gone = usize::try_from(first).unwrap() / 16;

@@ -20,7 +20,7 @@ pub fn fill_log_files(world: &mut World, files: usize) {
 pub fn expire_all(world: &mut World) {
     world.disk.set_now(world.now);
     world.now += 100 * HOUR;
-    world.store().delete_expired();
+    world.store().request_expired_deletion();
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn retention_flushes_queues_then_deletes_all_expired_files() {
     // Wait long enough for the commit log to be fsynced.
     world.now += 1_000;
     world.run_until_idle();
-    world.store().delete_expired();
+    world.store().request_expired_deletion();
     world.run_until_idle();
     assert!(
         world.events.iter().any(|event| matches!(event, Event::SegmentsDeleted { segments: 3.., .. })),
@@ -125,7 +125,7 @@ fn a_clock_set_forward_expires_nothing() {
     fill_log_files(&mut world, 4);
     world.run_until_idle();
     let deletes_files = |world: &mut World| {
-        world.store().delete_expired();
+        world.store().request_expired_deletion();
         world.run_until_idle();
         world.events.drain(..).any(|event| matches!(event, Event::SegmentsDeleted { .. }))
     };

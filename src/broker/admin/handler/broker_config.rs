@@ -44,7 +44,7 @@ impl Core {
         for Change { key, from, to, .. } in &changes {
             tracing::info!(broker = %self.turn.identity, client = %client.remote, key, from, to, "configuration changed");
         }
-        let permission = self.turn.config.requests.permission;
+        let previous_permission = self.turn.config.requests.permission;
         if !changes.is_empty() {
             self.config_version.next(now, 0);
             self.turn.reconfigure(Arc::new(config));
@@ -53,7 +53,7 @@ impl Core {
             // members and keeps the configuration for restarting the broker after a failure.
             actions.push(Action::RegisterTopics);
         }
-        if self.turn.config.requests.permission != permission {
+        if self.turn.config.requests.permission != previous_permission {
             self.metadata.topics.bump_version(now);
         }
         self.responses.config_file.on_update(to, changes, actions);

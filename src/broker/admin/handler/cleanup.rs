@@ -18,7 +18,7 @@ use crate::broker::engine::request::ok;
 use crate::broker::requests::Outcome;
 
 /// Handles CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG.
-pub(crate) fn clean(turn: &Turn, cleanup: CleanupTarget, actions: &mut Vec<Action>) -> Outcome {
+pub(crate) fn schedule_cleanup(turn: &Turn, cleanup: CleanupTarget, actions: &mut Vec<Action>) -> Outcome {
     tracing::info!(broker = %turn.identity, ?cleanup, "manual cleanup requested");
     actions.push(Action::Clean(cleanup));
     ok().into()

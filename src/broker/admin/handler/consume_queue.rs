@@ -26,7 +26,7 @@ const ENTRIES_MAX: i64 = 10_000;
 pub struct ConsumeQueueQuery {
     topic: String,
     queue: QueueId,
-    first: QueueOffset,
+    first_offset: QueueOffset,
     count: i64,
     body: ConsumeQueueUnits,
 }
@@ -61,7 +61,7 @@ pub(crate) fn consume_queue(
     let first = if header.index < 0 { range.max.0.saturating_add(header.index) } else { header.index };
     let first = QueueOffset(first).max(range.min);
     let count = i64::from(header.count).min(ENTRIES_MAX).min(range.max.0 - first.0).max(0);
-    let query = ConsumeQueueQuery { topic: topic.to_owned(), queue, first, count, body };
+    let query = ConsumeQueueQuery { topic: topic.to_owned(), queue, first_offset: first, count, body };
     Ok(Query::Stats(StatsQuery::ConsumeQueue(query)))
 }
 
@@ -70,11 +70,13 @@ impl ConsumeQueueQuery {
     pub(crate) fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         let mut body = self.body.clone();
         for index in 0..self.count {
-            let Some(unit) = view.queue_unit(&self.topic, self.queue, self.first + index, read_mode)? else { break };
+            let Some(entry) = view.queue_unit(&self.topic, self.queue, self.first_offset + index, read_mode)? else {
+                break;
+            };
             body.queue_data.push(ConsumeQueueData {
-                physic_offset: unit.physical.0,
-                physic_size: unit.size,
-                tags_code: unit.tags_code,
+                physic_offset: entry.physical.0,
+                physic_size: entry.size,
+                tags_code: entry.tags_code,
             });
         }
         Ok(ok_json(&body))

@@ -23,7 +23,7 @@ use crate::store::{KeyQuery, ReadError, ReadMode, View};
 const UNIQUE_KEY_MESSAGES_MAX: usize = 32;
 
 /// `indexType` of a query by tag.
-const TAG_INDEX: &str = "T";
+const TAG_INDEX_TYPE: &str = "T";
 
 /// A QUERY_MESSAGE that is ready to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,8 +33,8 @@ pub struct KeyLookup {
     /// Whether `key` is a tag rather than a message key (`indexType` T, since RocketMQ 5.5).
     by_tag: bool,
     messages_max: usize,
-    begin: Millis,
-    end: Millis,
+    begin_time: Millis,
+    end_time: Millis,
 }
 
 /// A lookup that is ready to run.
@@ -102,10 +102,10 @@ fn key_lookup(turn: &Turn, header: &QueryMessageRequest<'_>) -> KeyLookup {
     KeyLookup {
         topic: header.topic.into(),
         key: header.key.into(),
-        by_tag: header.index_type == Some(TAG_INDEX),
+        by_tag: header.index_type == Some(TAG_INDEX_TYPE),
         messages_max: messages_max.min(limit),
-        begin: header.begin_timestamp,
-        end: header.end_timestamp,
+        begin_time: header.begin_timestamp,
+        end_time: header.end_timestamp,
     }
 }
 
@@ -145,7 +145,7 @@ fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<
         // An index lookup reads from all over the index file, so assume that it needs disk I/O.
         return Err(ReadError::WouldBlock);
     }
-    let KeyLookup { topic, key, by_tag: tag, messages_max, begin, end } = lookup;
+    let KeyLookup { topic, key, by_tag: tag, messages_max, begin_time: begin, end_time: end } = lookup;
     let query = KeyQuery { topic, key, is_tag: *tag, max: *messages_max, begin: *begin, end: *end };
     let found = view.query_key(&query)?;
     let mut response = if found.records.is_empty() {

@@ -27,7 +27,7 @@ const VERSION: &str = "V5_5_0";
 struct RuntimeInfoTable(BTreeMap<String, String>);
 
 impl RuntimeInfoTable {
-    fn put(&mut self, key: &str, value: impl Display) {
+    fn insert(&mut self, key: &str, value: impl Display) {
         self.0.insert(key.to_owned(), value.to_string());
     }
 }
@@ -36,88 +36,91 @@ impl RuntimeInfoTable {
 /// from disk.
 pub(crate) fn runtime_info(schedule: &Schedule, stats: &Stats, turn: &Turn) -> Query {
     let mut table = RuntimeInfoTable::default();
-    put_identity(turn, &mut table);
-    put_counts(stats, turn, &mut table);
-    put_store(turn, &mut table);
-    put_thread_pool_queues(turn, &mut table);
+    add_identity_keys(turn, &mut table);
+    add_counter_keys(stats, turn, &mut table);
+    add_store_keys(turn, &mut table);
+    add_thread_pool_keys(turn, &mut table);
     for (level, next) in schedule.delays.progress().filter(|(_, next)| next.0 > 0) {
         let end = turn.view.queue_range(topic_name::SCHEDULE, queue_of(level)).max;
-        table.put(&format!("scheduleMessageOffset_{level}"), format_args!("{next},{end}"));
+        table.insert(&format!("scheduleMessageOffset_{level}"), format_args!("{next},{end}"));
     }
-    Query::Stats(StatsQuery::Runtime(KvTable { table: table.0 }))
+    Query::Stats(StatsQuery::RuntimeInfo(KvTable { table: table.0 }))
 }
 
-fn put_identity(turn: &Turn, table: &mut RuntimeInfoTable) {
-    table.put("brokerActive", true);
-    table.put("brokerVersionDesc", VERSION);
-    table.put("bootTimestamp", turn.started.wall);
-    table.put("runtime", format_runtime(turn.time.steady.since(turn.started.steady)));
-    table.put("startAcceptSendRequestTimeStamp", 0);
+fn add_identity_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
+    table.insert("brokerActive", true);
+    table.insert("brokerVersionDesc", VERSION);
+    table.insert("bootTimestamp", turn.started.wall);
+    table.insert("runtime", format_uptime(turn.time.steady.since(turn.started.steady)));
+    table.insert("startAcceptSendRequestTimeStamp", 0);
 }
 
-fn put_counts(stats: &Stats, turn: &Turn, table: &mut RuntimeInfoTable) {
+fn add_counter_keys(stats: &Stats, turn: &Turn, table: &mut RuntimeInfoTable) {
     let (stats, now) = (&stats, turn.time.steady);
     let daily_totals = stats.daily_totals();
     let latency = stats.put_latency_last_minute();
-    table.put("msgPutTotalYesterdayMorning", daily_totals.put_at_start_of_yesterday);
-    table.put("msgPutTotalTodayMorning", daily_totals.put_at_start_of_today);
-    table.put("msgPutTotalTodayNow", stats.put.total());
-    table.put("msgGetTotalYesterdayMorning", daily_totals.delivered_at_start_of_yesterday);
-    table.put("msgGetTotalTodayMorning", daily_totals.delivered_at_start_of_today);
-    table.put("msgGetTotalTodayNow", stats.delivered.total());
-    table.put("putTps", format_rates(stats.rates(now, |totals: &Totals| totals.put)));
-    table.put("getFoundTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found)));
-    table.put("getMissTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_missed)));
-    table
-        .put("getTotalTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found + totals.pulls_missed)));
-    table.put("getTransferredTps", format_rates(stats.rates(now, |totals: &Totals| totals.delivered)));
-    table.put("putMessageTimesTotal", stats.put.total());
-    table.put("putMessageFailedTimes", stats.put_failed);
-    table.put("putMessageSizeTotal", stats.put_bytes);
-    table.put("putMessageAverageSize", format_double(ratio(stats.put_bytes, stats.put.total())));
-    table.put("putMessageEntireTimeMax", stats.put_latency().max_millis);
-    table.put("putMessageDistributeTime", format_distribution(latency));
-    table.put("putLatency99", format_args!("{:.2}", latency.quantile(0.99)));
-    table.put("putLatency999", format_args!("{:.2}", latency.quantile(0.999)));
-    table.put("getMessageEntireTimeMax", 0);
-    table.put("dispatchMaxBuffer", 0);
+    table.insert("msgPutTotalYesterdayMorning", daily_totals.put_at_start_of_yesterday);
+    table.insert("msgPutTotalTodayMorning", daily_totals.put_at_start_of_today);
+    table.insert("msgPutTotalTodayNow", stats.put.total());
+    table.insert("msgGetTotalYesterdayMorning", daily_totals.delivered_at_start_of_yesterday);
+    table.insert("msgGetTotalTodayMorning", daily_totals.delivered_at_start_of_today);
+    table.insert("msgGetTotalTodayNow", stats.delivered.total());
+    table.insert("putTps", format_rates(stats.rates(now, |totals: &Totals| totals.put)));
+    table.insert("getFoundTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found)));
+    table.insert("getMissTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_missed)));
+    table.insert(
+        "getTotalTps",
+        format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found + totals.pulls_missed)),
+    );
+    table.insert("getTransferredTps", format_rates(stats.rates(now, |totals: &Totals| totals.delivered)));
+    table.insert("putMessageTimesTotal", stats.put.total());
+    table.insert("putMessageFailedTimes", stats.put_failed);
+    table.insert("putMessageSizeTotal", stats.put_bytes);
+    table.insert("putMessageAverageSize", format_double(ratio(stats.put_bytes, stats.put.total())));
+    table.insert("putMessageEntireTimeMax", stats.put_latency().max_millis);
+    table.insert("putMessageDistributeTime", format_distribution(latency));
+    table.insert("putLatency99", format_args!("{:.2}", latency.quantile(0.99)));
+    table.insert("putLatency999", format_args!("{:.2}", latency.quantile(0.999)));
+    table.insert("getMessageEntireTimeMax", 0);
+    table.insert("dispatchMaxBuffer", 0);
 }
 
-fn put_store(turn: &Turn, table: &mut RuntimeInfoTable) {
+fn add_store_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
     let usage = turn.view.usage();
-    let log = turn.config.store.commit_log.display();
-    table.put("dispatchBehindBytes", usage.dispatch_behind_bytes);
-    table.put("pageCacheLockTimeMills", 0);
-    table.put("remainTransientStoreBufferNumbs", i32::MAX);
-    table.put("remainHowManyDataToFlush", human_bytes(usage.flush_behind_bytes.unsigned_abs()));
+    let commit_log_dir = turn.config.store.commit_log.display();
+    table.insert("dispatchBehindBytes", usage.dispatch_behind_bytes);
+    table.insert("pageCacheLockTimeMills", 0);
+    table.insert("remainTransientStoreBufferNumbs", i32::MAX);
+    table.insert("remainHowManyDataToFlush", human_bytes(usage.flush_behind_bytes.unsigned_abs()));
     let (total, free) = (human_bytes(usage.disk.total), human_bytes(usage.disk.available));
-    table.put("commitLogDirCapacity", format_args!("Total : {total}, Free : {free}."));
-    table.put("commitLogDiskRatio", format_double(usage.disk_used_ratio));
-    table.put(&format!("commitLogDiskRatio_{log}"), format_double(usage.disk_used_ratio));
-    table.put("consumeQueueDiskRatio", format_double(usage.queues_disk_used_ratio));
-    table.put("commitLogMinOffset", usage.log_start);
-    table.put("commitLogMaxOffset", usage.written);
+    table.insert("commitLogDirCapacity", format_args!("Total : {total}, Free : {free}."));
+    table.insert("commitLogDiskRatio", format_double(usage.disk_used_ratio));
+    table.insert(&format!("commitLogDiskRatio_{commit_log_dir}"), format_double(usage.disk_used_ratio));
+    table.insert("consumeQueueDiskRatio", format_double(usage.queues_disk_used_ratio));
+    table.insert("commitLogMinOffset", usage.log_start);
+    table.insert("commitLogMaxOffset", usage.written);
     let wheel = turn.view.timer_metrics().unwrap_or_default();
-    table.put("timerReadBehind", wheel.dequeue_lag_millis / 1_000);
-    table.put("timerOffsetBehind", wheel.enqueue_lag);
-    table.put("timerCongestNum", wheel.all.waiting.max(0));
-    table.put("timerEnqueueTps", format_args!("{}.0", wheel.enqueue_rate));
-    table.put("timerDequeueTps", format_args!("{}.0", wheel.dequeue_rate));
+    table.insert("timerReadBehind", wheel.dequeue_lag_millis / 1_000);
+    table.insert("timerOffsetBehind", wheel.enqueue_lag);
+    table.insert("timerCongestNum", wheel.all.waiting.max(0));
+    table.insert("timerEnqueueTps", format_args!("{}.0", wheel.enqueue_rate));
+    table.insert("timerDequeueTps", format_args!("{}.0", wheel.dequeue_rate));
 }
 
 /// Reports Java's per-request-type thread pool queues as empty. This broker has no such queues: all requests share one
 /// mailbox, which is empty while the broker processes them.
-fn put_thread_pool_queues(turn: &Turn, table: &mut RuntimeInfoTable) {
+fn add_thread_pool_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
     let (send, pull) = (turn.config.requests.send_queue, turn.config.requests.pull_queue);
-    let shared = turn.config.limits.inflight_requests;
-    let pools = [("send", send), ("pull", pull), ("litePull", pull), ("query", shared), ("ack", shared)];
+    let mailbox_capacity = turn.config.limits.inflight_requests;
+    let pools =
+        [("send", send), ("pull", pull), ("litePull", pull), ("query", mailbox_capacity), ("ack", mailbox_capacity)];
     for (pool, capacity) in pools {
-        table.put(&format!("{pool}ThreadPoolQueueSize"), 0);
-        table.put(&format!("{pool}ThreadPoolQueueCapacity"), capacity);
-        table.put(&format!("{pool}ThreadPoolQueueHeadWaitTimeMills"), 0);
+        table.insert(&format!("{pool}ThreadPoolQueueSize"), 0);
+        table.insert(&format!("{pool}ThreadPoolQueueCapacity"), capacity);
+        table.insert(&format!("{pool}ThreadPoolQueueHeadWaitTimeMills"), 0);
     }
-    table.put("EndTransactionQueueSize", 0);
-    table.put("EndTransactionThreadPoolQueueCapacity", shared);
+    table.insert("EndTransactionQueueSize", 0);
+    table.insert("EndTransactionThreadPoolQueueCapacity", mailbox_capacity);
 }
 
 /// Formats the per-second rates over 10 s, 60 s and 600 s, separated by spaces as tools expect.
@@ -136,7 +139,7 @@ fn ratio(sum: u64, count: u64) -> f64 {
 }
 
 /// Formats an uptime like Java's `StoreStatsService.getFormatRuntime`.
-fn format_runtime(millis: i64) -> String {
+fn format_uptime(millis: i64) -> String {
     let seconds = millis.max(0) / 1_000;
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
     format!("[ {days} days, {hours} hours, {minutes} minutes, {} seconds ]", seconds % 60)
@@ -190,7 +193,7 @@ mod tests {
         let counts = "[<=0ms]:1 [0~10ms]:1 [10~50ms]:1 [50~100ms]:0 [100~200ms]:0 [200~500ms]:0 [500ms~1s]:0 [1~2s]:0 \
             [2~3s]:0 [3~4s]:0 [4~5s]:0 [5~10s]:1 [10s~]:1 ";
         assert_eq!(format_distribution(&latency), counts);
-        assert_eq!(format_runtime(90_061_500), "[ 1 days, 1 hours, 1 minutes, 1 seconds ]");
+        assert_eq!(format_uptime(90_061_500), "[ 1 days, 1 hours, 1 minutes, 1 seconds ]");
         assert_eq!([0, 1023, 1024, 1536, 5 << 30].map(human_bytes), ["0 B", "1023 B", "1.0 KiB", "1.5 KiB", "5.0 GiB"]);
         assert_eq!(format_rates([0.0, 1.5, 100.0]), "0.0 1.5 100.0");
     }

@@ -43,7 +43,7 @@ pub enum StatsQuery {
     /// GET_CONSUME_STATS, which needs the store time of the last consumed message in each queue.
     Group(ConsumeStats),
     /// GET_BROKER_CONSUME_STATS, which needs the store time of the last consumed message for every group and queue.
-    Groups(ConsumeStatsList),
+    AllGroups(ConsumeStatsList),
     /// QUERY_CONSUME_TIME_SPAN.
     TimeSpan {
         /// The time of the request.
@@ -54,7 +54,7 @@ pub enum StatsQuery {
     /// QUERY_CONSUME_QUEUE.
     ConsumeQueue(ConsumeQueueQuery),
     /// GET_BROKER_RUNTIME_INFO, which needs the store time of the oldest message.
-    Runtime(KvTable),
+    RuntimeInfo(KvTable),
 }
 
 impl StatsQuery {
@@ -77,7 +77,7 @@ impl StatsQuery {
                 fill_last_timestamps(view, &mut body, read_mode)?;
                 Ok(ok_json(&body))
             }
-            StatsQuery::Groups(body) => {
+            StatsQuery::AllGroups(body) => {
                 let mut body = body.clone();
                 for stats in body.consume_stats_list.iter_mut().flat_map(BTreeMap::values_mut).flatten() {
                     fill_last_timestamps(view, stats, read_mode)?;
@@ -92,7 +92,7 @@ impl StatsQuery {
                 Ok(ok_json(&ConsumeTimeSpan { consume_time_span_set: spans? }))
             }
             StatsQuery::ConsumeQueue(query) => query.run(view, read_mode),
-            StatsQuery::Runtime(body) => {
+            StatsQuery::RuntimeInfo(body) => {
                 let mut body = body.clone();
                 let earliest = view.earliest_store_time(read_mode)?.unwrap_or(Millis(-1));
                 body.table.insert("earliestMessageTimeStamp".to_owned(), earliest.to_string());
@@ -163,7 +163,7 @@ pub(crate) fn topic_stats(
         offset_table: (0..queues)
             .map(|queue_id| (queue(turn, topic, queue_id), range(turn, topic, queue_id)))
             .collect(),
-        topic_put_tps: tps_per_minute(stats, name::TOPIC_PUT_NUMS, topic),
+        topic_put_tps: tps_over_last_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
     Ok(Query::Stats(StatsQuery::Topic(body)))
 }
@@ -240,7 +240,7 @@ pub(crate) fn broker_consume_stats(
         }
         body.consume_stats_list.push(BTreeMap::from([(group.to_string(), per_topic)]));
     }
-    Ok(Query::Stats(StatsQuery::Groups(body)))
+    Ok(Query::Stats(StatsQuery::AllGroups(body)))
 }
 
 fn add_progress(
@@ -261,7 +261,7 @@ fn add_progress(
         };
         progress.offset_table.insert(queue(turn, topic, queue_id), offsets);
     }
-    progress.consume_tps += tps_per_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"));
+    progress.consume_tps += tps_over_last_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"));
 }
 
 /// Handles QUERY_CONSUME_TIME_SPAN.
@@ -338,7 +338,7 @@ fn range(turn: &Turn, topic: &str, queue: i32) -> TopicOffset {
     TopicOffset { last_update_timestamp: 0, max_offset: range.max.0, min_offset: range.min.0 }
 }
 
-fn tps_per_minute(stats: &Stats, series: &str, key: &str) -> f64 {
+fn tps_over_last_minute(stats: &Stats, series: &str, key: &str) -> f64 {
     stats.find(series, key).map_or(0.0, |series| series.read().stats_minute.tps)
 }
 

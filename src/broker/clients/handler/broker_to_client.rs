@@ -75,7 +75,7 @@ impl Core {
             queues: queue.map_or_else(|| (0..config.read_queue_nums).map(QueueId).collect(), |queue| vec![queue]),
             time: Some(header.timestamp).filter(|time| time.0 >= 0),
         };
-        if lite::handler::admin::is_bound(&self.metadata, group, topic) {
+        if lite::handler::admin::consumes_lite_topics(&self.metadata, group, topic) {
             lite::handler::admin::check_reset(&search, queue.is_some())?;
             self.search_reset_offsets(search, actions);
             return Ok(Outcome::Deferred);
@@ -185,8 +185,9 @@ pub(crate) fn consumer_status(
         let reason = format!("No Any Consumer online in the consumer group: [{}]", header.group);
         return Err(Error::Failed { reason });
     };
-    if let Some(old) = members.values().find(|member| member.version < version::V3_0_7_SNAPSHOT) {
-        let reason = format!("the client does not support this feature. version={}", version::name(old.version));
+    if let Some(outdated_member) = members.values().find(|member| member.version < version::V3_0_7_SNAPSHOT) {
+        let reason =
+            format!("the client does not support this feature. version={}", version::name(outdated_member.version));
         return Err(Error::Failed { reason });
     }
     let client_filter = header.client_address.filter(|client| !client.trim().is_empty());

@@ -46,11 +46,11 @@ pub(crate) fn lock_queues(
         actions.push(Action::Reply { to, response: ok_json(&LockResponse { locked: granted }) });
         return Ok(());
     }
-    let others = leadership.other_members(turn);
-    let vote = peer_request(request::LOCK_BATCH_MQ, &lock_request);
-    match clients.votes.begin(to, lock_request, granted, others.len(), quorum) {
+    let other_brokers = leadership.other_members(turn);
+    let vote_request = peer_request(request::LOCK_BATCH_MQ, &lock_request);
+    match clients.votes.begin(to, lock_request, granted, other_brokers.len(), quorum) {
         Some(outcome) => finish_vote(clients, leadership, turn, to, outcome, actions),
-        None => call_members(others, &vote, &AfterCall::Lock { to }, actions),
+        None => call_members(other_brokers, &vote_request, &AfterCall::Lock { to }, actions),
     }
     Ok(())
 }

@@ -71,7 +71,7 @@ fn register_consumer(
     member: &Member,
     actions: &mut Vec<Action>,
 ) -> bool {
-    let found = catalogue.find_group(turn, &data.group_name);
+    let found = catalogue.find_or_create_group(turn, &data.group_name);
     let Some((group, settings)) = found else { return false };
     let ordered = data
         .subscription_data_set
@@ -120,7 +120,7 @@ pub(crate) fn check_client_config(
     command: &Command,
 ) -> Result<Command, Error> {
     let CheckClientRequest { subscription_data: subscription, .. } = decode_body(command)?;
-    consumption.filters.find(
+    consumption.filters.get_or_parse_filter(
         turn.config.requests.property_filter,
         &subscription.expression_type,
         &subscription.sub_string,

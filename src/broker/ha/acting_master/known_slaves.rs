@@ -55,12 +55,12 @@ impl SlavesFile {
 #[derive(Debug, Default)]
 pub(crate) struct KnownSlaves {
     current: SlavesFile,
-    file: SaveTracker<SlavesFile>,
+    save_tracker: SaveTracker<SlavesFile>,
 }
 
 impl KnownSlaves {
     pub(crate) fn new(saved: SlavesFile) -> KnownSlaves {
-        KnownSlaves { current: saved.clone(), file: SaveTracker::new(saved) }
+        KnownSlaves { current: saved.clone(), save_tracker: SaveTracker::new(saved) }
     }
 
     /// Returns the slaves that have replicated from this master.
@@ -87,16 +87,16 @@ impl KnownSlaves {
 
     /// Starts a write if the content has changed, and returns the text to write. At most one write runs at a time.
     pub(in crate::broker) fn take_unsaved(&mut self, now: Moment) -> Option<String> {
-        self.file.begin_write(now, &self.current).then(|| self.current.to_file())
+        self.save_tracker.begin_write(now, &self.current).then(|| self.current.to_file())
     }
 
     /// Records the end of a write. A failed write is retried later.
     pub(in crate::broker) fn on_written(&mut self, now: Moment, ok: bool) {
-        self.file.on_write_finished(now, ok);
+        self.save_tracker.on_write_finished(now, ok);
     }
 
     pub(in crate::broker) fn next_deadline(&self) -> Option<Moment> {
-        self.file.next_deadline()
+        self.save_tracker.next_deadline()
     }
 }
 

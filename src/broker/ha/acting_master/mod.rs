@@ -51,7 +51,7 @@ pub struct GroupState {
     queried_address: String,
     members: Option<Members>,
     /// Whether this master has started its own epoch in the pre-online phase.
-    has_epoch: bool,
+    has_own_epoch: bool,
     acting: bool,
     /// Set while this slave has stepped down so that its master can take over.
     stepped_down: Option<SteppedDown>,
@@ -94,7 +94,7 @@ impl GroupState {
     }
 
     /// Returns the number of live members, including this broker, or `None` until a NameServer has reported them.
-    fn alive_members(&self, own_id: BrokerId) -> Option<usize> {
+    fn alive_member_count(&self, own_id: BrokerId) -> Option<usize> {
         self.members.as_ref().map(|Members(members)| members.len() + usize::from(!members.contains_key(&own_id)))
     }
 

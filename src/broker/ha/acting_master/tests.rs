@@ -414,7 +414,7 @@ fn a_strict_lock_needs_more_than_half_of_the_group() {
 }
 
 #[test]
-fn a_master_is_not_ready_while_another_replica_may_have_more_log() {
+fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
     #[derive(Clone, Copy)]
     enum Step {
         Members(&'static [i64]),

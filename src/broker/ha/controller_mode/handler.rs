@@ -72,7 +72,7 @@ impl Core {
             Effect::Follow => {
                 let (term, master) = (replica.term(), replica.master());
                 if master.address.is_none() {
-                    self.ha.links.following = None;
+                    self.ha.links.leader_address = None;
                 }
                 if self.turn.identity.id != id {
                     self.turn.set_role(Role::Slave, id);
@@ -109,14 +109,14 @@ impl Core {
         let (view, log) = (&self.turn.view, &self.ha.log);
         let ends = LogEnds { written: view.log_range().1, flushed: view.flushed() };
         let broker_state = BrokerState {
-            ends,
-            durable: self.turn.durable_offset(),
+            log_ends: ends,
+            durable_offset: self.turn.durable_offset(),
             last_epoch: Term(log.epoch_log.epochs().newest_before(ends.written).map_or(0, |epoch| epoch.number)),
             newest_epoch: self.ha.newest_epoch(),
             epochs_saved: log.epoch_log.is_saved(),
             has_disk_space: view.has_disk_space(),
-            is_linked: self.ha.is_following(),
-            links: &links,
+            is_linked_to_master: self.ha.is_following(),
+            slave_links: &links,
             has_waiting_producers: !self.responses.waiters.is_empty(),
             metadata_replicated,
         };
@@ -126,7 +126,7 @@ impl Core {
             let end = replica.replication_state().confirmed;
             self.responses
                 .slave_sync
-                .set_eligible_slaves(replica.as_master().into_iter().flat_map(|master| master.set.electable()));
+                .set_eligible_slaves(replica.as_master().into_iter().flat_map(|master| master.sync_state.electable()));
             if end > previously_confirmed {
                 actions.push(Action::Commit { end });
             }
@@ -191,7 +191,7 @@ impl Core {
                 .offsets
                 .clamp_to_max_offsets(|topic, queue| is_known(topic).then(|| view.next_queue_offset(topic, queue)));
             // Save the offsets now: a master that restarts may be re-elected, and then uses the offsets in its file.
-            self.responses.metadata_writes.save_offsets_now(self.turn.time.steady, &self.turn.config);
+            self.responses.metadata_writes.make_offsets_due(self.turn.time.steady, &self.turn.config);
             self.become_master(self.turn.time.wall, term, actions);
         }
     }
@@ -211,7 +211,7 @@ impl Leadership {
 
     /// Returns whether this broker is a master that is handing over its role.
     pub(in crate::broker) fn is_handing_over(&self) -> bool {
-        self.replica().and_then(Replica::as_master).is_some_and(|master| master.has_notified_slaves)
+        self.replica().and_then(Replica::as_master).is_some_and(|master| master.has_announced_handover)
     }
 
     pub(in crate::broker) fn newest_epoch(&self) -> Term {

@@ -12,7 +12,7 @@ use crate::protocol::ids::{BrokerId, Moment};
 pub(super) const PROMISE_MILLIS: i64 = 1_000;
 
 /// How long before the lease expires the master starts to request promises.
-const PROMISE_REQUEST_LEAD_MILLIS: i64 = 500;
+const PROMISE_REQUEST_ADVANCE_MILLIS: i64 = 500;
 const PROMISE_REQUEST_INTERVAL_MILLIS: i64 = 200;
 
 /// The share of a lease or promise that the master relies on, because the other side's clock may run faster.
@@ -25,7 +25,7 @@ pub(super) struct MasterLease {
     /// Whether `enableElectUncleanMaster` is set. A replica outside the SyncStateSet can then be elected, so promises
     /// guarantee nothing.
     elects_unclean: bool,
-    promises: BTreeMap<BrokerId, Moment>,
+    promise_expiries: BTreeMap<BrokerId, Moment>,
     last_request_at: Option<Moment>,
     /// The slaves with a promise request in flight.
     pending_requests: BTreeSet<BrokerId>,
@@ -38,13 +38,13 @@ impl MasterLease {
     }
 
     pub fn record_promise(&mut self, slave: BrokerId, sent_at: Moment) {
-        let until = self.promises.entry(slave).or_default();
+        let until = self.promise_expiries.entry(slave).or_default();
         *until = safe_expiry(sent_at, PROMISE_MILLIS).max(*until);
     }
 
     /// Returns whether it is certain that none of the `electable` slaves leads at the time `now`.
     pub fn is_valid(&self, now: Moment, mut electable: impl Iterator<Item = BrokerId>) -> bool {
-        let has_promised = |slave| self.promises.get(&slave).is_some_and(|until| now < *until);
+        let has_promised = |slave| self.promise_expiries.get(&slave).is_some_and(|until| now < *until);
         now < self.expires_at || !self.elects_unclean && electable.all(has_promised)
     }
 
@@ -56,7 +56,7 @@ impl MasterLease {
     pub fn next_request_at(&self) -> Moment {
         let next_round_at =
             self.last_request_at.map_or(Moment(0), |requested_at| requested_at.plus(PROMISE_REQUEST_INTERVAL_MILLIS));
-        self.expires_at.plus(-PROMISE_REQUEST_LEAD_MILLIS).max(next_round_at)
+        self.expires_at.plus(-PROMISE_REQUEST_ADVANCE_MILLIS).max(next_round_at)
     }
 
     /// Starts a round of promise requests if one is due, and returns whether it did.

@@ -24,10 +24,10 @@ use crate::protocol::raft::Term;
 
 /// How long a master waits for its slaves to catch up during a handover. It must be well below the 3 s after which
 /// `mqadmin electMaster` gives up.
-const HAND_OVER_MILLIS: i64 = 1_500;
+const HANDOVER_TIMEOUT_MILLIS: i64 = 1_500;
 
 /// The most slave addresses that are kept. They come from the network, so their number must be bounded.
-const ADDRESSES_MAX: usize = 64;
+const SLAVE_ADDRESSES_MAX: usize = 64;
 
 /// The progress of an elected replica toward leading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,13 +49,13 @@ pub(super) struct Master {
     pub phase: Phase,
     /// The end of the log when this replica was promoted.
     pub epoch_start: PhysicalOffset,
-    pub set: SyncStateTracker,
+    pub sync_state: SyncStateTracker,
     lease: MasterLease,
     /// The request addresses of mqcontainer slaves.
     slave_addresses: BTreeMap<BrokerId, String>,
     /// The deadline of a handover. While it is set, the master accepts no messages.
     resigns_at: Option<Moment>,
-    pub has_notified_slaves: bool,
+    pub has_announced_handover: bool,
 }
 
 impl Master {
@@ -66,51 +66,53 @@ impl Master {
             term,
             phase: Phase::Promoting,
             epoch_start: start,
-            set,
+            sync_state: set,
             lease,
             slave_addresses: addresses,
             resigns_at: None,
-            has_notified_slaves: false,
+            has_announced_handover: false,
         }
     }
 
     /// Applies an assignment in which the Controller still names this replica as master.
     pub fn apply_assignment(&mut self, now: Moment, assignment: Assignment) {
         self.lease.record_grant(assignment.lease, assignment.elects_unclean);
-        self.set.apply_controller_set(&assignment.set);
-        self.set.set_alive(assignment.alive);
-        if assignment.hand_over {
-            self.hand_over(now);
+        self.sync_state.apply_controller_set(&assignment.sync_state_set);
+        self.sync_state.set_alive(assignment.alive_replicas);
+        if assignment.requests_handover {
+            self.begin_handover(now);
         }
     }
 
-    pub fn hand_over(&mut self, now: Moment) {
-        self.resigns_at.get_or_insert(now.plus(HAND_OVER_MILLIS));
+    pub fn begin_handover(&mut self, now: Moment) {
+        self.resigns_at.get_or_insert(now.plus(HANDOVER_TIMEOUT_MILLIS));
     }
 
-    pub fn has_handed_over(&self, now: Moment, broker_state: &BrokerState<'_>) -> bool {
+    pub fn is_ready_to_resign(&self, now: Moment, broker_state: &BrokerState<'_>) -> bool {
         let is_replicated = || {
             broker_state.metadata_replicated
                 && !broker_state.has_waiting_producers
-                && self.set.confirmed() >= broker_state.ends.written
+                && self.sync_state.confirm_offset() >= broker_state.log_ends.written
         };
-        let has_successors = self.phase == Phase::Leading && !self.set.agreed().is_empty();
+        let has_successors = self.phase == Phase::Leading && !self.sync_state.agreed().is_empty();
         self.resigns_at
             .is_some_and(|at| now >= at || !has_successors && !broker_state.has_waiting_producers || is_replicated())
     }
 
     pub fn may_write(&self, now: Moment) -> bool {
-        self.phase == Phase::Leading && self.resigns_at.is_none() && self.lease.is_valid(now, self.set.electable())
+        self.phase == Phase::Leading
+            && self.resigns_at.is_none()
+            && self.lease.is_valid(now, self.sync_state.electable())
     }
 
     /// Returns whether slaves may drop their earlier promises not to become master. That is safe once previous masters
     /// no longer write and this master relies on no promise.
-    pub fn releases_promises(&self, now: Moment) -> bool {
+    pub fn may_release_promises(&self, now: Moment) -> bool {
         self.may_write(now) && self.lease.has_no_promises(now)
     }
 
     pub fn record_slave_address(&mut self, slave: BrokerId, address: &str) {
-        if self.slave_addresses.len() < ADDRESSES_MAX || self.slave_addresses.contains_key(&slave) {
+        if self.slave_addresses.len() < SLAVE_ADDRESSES_MAX || self.slave_addresses.contains_key(&slave) {
             self.slave_addresses.insert(slave, address.to_owned());
         }
     }
@@ -124,21 +126,21 @@ impl Master {
     ) {
         if matches!(self.phase, Phase::SavingEpoch(_)) && broker_state.epochs_saved {
             self.phase = Phase::AppendingMarker;
-            self.set.open_epoch(now, self.epoch_start);
+            self.sync_state.open_epoch(now, self.epoch_start);
             effects.push(Effect::AppendMarker(self.term));
         }
         if self.phase != Phase::Leading {
             return;
         }
-        if self.resigns_at.is_some() && !std::mem::replace(&mut self.has_notified_slaves, true) {
+        if self.resigns_at.is_some() && !std::mem::replace(&mut self.has_announced_handover, true) {
             effects.push(Effect::FinalMetadataSync);
         }
-        self.set.update(now, broker_state.ends, broker_state.links);
-        if self.set.is_shrinking() && broker_state.ends.flushed < broker_state.ends.written {
+        self.sync_state.update(now, broker_state.log_ends, broker_state.slave_links);
+        if self.sync_state.is_shrinking() && broker_state.log_ends.flushed < broker_state.log_ends.written {
             effects.push(Effect::FlushLog);
         }
         if let Some(leader) = session.leader()
-            && let Some(set) = self.set.propose(now, broker_state.ends.flushed)
+            && let Some(set) = self.sync_state.propose(now, broker_state.log_ends.flushed)
         {
             let mut command =
                 Command { body: json::to_java(&set).into(), ..request(code::CONTROLLER_ALTER_SYNC_STATE_SET) };
@@ -157,7 +159,7 @@ impl Master {
     }
 
     fn request_promises(&mut self, now: Moment, effects: &mut Vec<Effect>) {
-        for slave in self.set.electable() {
+        for slave in self.sync_state.electable() {
             if let Some(address) = self.slave_addresses.get(&slave) {
                 if !self.lease.try_begin_request(slave) {
                     continue;
@@ -172,7 +174,7 @@ impl Master {
                 }
                 .encode(&mut command.ext);
                 effects.push(Effect::Call(address.clone(), command, ReplicaCall::Promise(self.term, slave, now)));
-            } else if self.set.is_keeping_up(now, slave) {
+            } else if self.sync_state.is_keeping_up(now, slave) {
                 // A Java slave gives no promises. The only evidence that it does not lead is that it is still
                 // replicating.
                 self.lease.record_promise(slave, now);
@@ -197,11 +199,11 @@ impl Master {
             response::CONTROLLER_BROKER_NOT_ALIVE | response::CONTROLLER_INVALID_REPLICAS => ProposalOutcome::Refused,
             _ => ProposalOutcome::Unknown,
         });
-        self.set.on_proposal_outcome(now, outcome);
+        self.sync_state.on_proposal_outcome(now, outcome);
     }
 
     pub fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
-        let deadlines = [Some(self.lease.next_request_at()), self.set.next_deadline(written), self.resigns_at];
+        let deadlines = [Some(self.lease.next_request_at()), self.sync_state.next_deadline(written), self.resigns_at];
         deadlines.into_iter().flatten().min().filter(|_| self.phase == Phase::Leading)
     }
 }

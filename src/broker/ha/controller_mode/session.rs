@@ -45,13 +45,13 @@ pub(super) struct Assignment {
     /// The incarnation (one run from start to stop) of the master that was elected. The Java Controller does not track
     /// it.
     pub master_incarnation: Option<i64>,
-    pub set: SyncStateSet,
+    pub sync_state_set: SyncStateSet,
     /// When the request was sent, and for how many milliseconds from then no other replica will be elected.
     pub lease: (Moment, i64),
-    pub hand_over: bool,
+    pub requests_handover: bool,
     pub elects_unclean: bool,
     /// The replicas whose heartbeats reach the Controller. The Java Controller does not report them.
-    pub alive: Option<ReplicaIds>,
+    pub alive_replicas: Option<ReplicaIds>,
 }
 
 /// The consequence of a Controller's response for the replica's role.
@@ -64,8 +64,8 @@ pub(super) enum SessionUpdate {
 /// The state that a replica reports in a heartbeat.
 pub(super) struct Heartbeat {
     pub report: ReplicaReport,
-    pub log: LogEnd,
-    pub confirmed: PhysicalOffset,
+    pub log_end: LogEnd,
+    pub confirm_offset: PhysicalOffset,
     /// Whether the Controller names this replica as master although it has given up or declined the role.
     pub has_resigned: bool,
     pub lacks_master: bool,
@@ -85,14 +85,14 @@ enum RegistrationStep {
 /// The state of a replica's communication with its Controllers.
 #[derive(Debug)]
 pub(super) struct ControllerSession {
-    group: BrokerIdentity,
-    address: String,
-    priority: i32,
+    broker_identity: BrokerIdentity,
+    own_address: String,
+    election_priority: i32,
     heartbeat_timeout_millis: i64,
     heartbeat_interval_millis: i64,
     /// The addresses in `controllerAddr`, followed by the leader's address if that is not one of them.
     controllers: Vec<Arc<str>>,
-    configured_count: usize,
+    configured_controller_count: usize,
     /// When each Controller last responded to a heartbeat, or when its connection was last given up.
     last_response_at: Vec<Moment>,
     /// For each Controller, whether the last heartbeat still awaits a response. If so, the next heartbeat to it is
@@ -131,13 +131,13 @@ impl ControllerSession {
         let timeout = millis(mode.heartbeat_timeout);
         let interval = millis(config.registration.heartbeat_interval.min(mode.metadata_period));
         ControllerSession {
-            group: config.identity.clone(),
-            address: config.client_endpoint(),
-            priority: mode.election_priority,
+            broker_identity: config.identity.clone(),
+            own_address: config.client_endpoint(),
+            election_priority: mode.election_priority,
             heartbeat_timeout_millis: timeout,
             heartbeat_interval_millis: interval.min(timeout / HEARTBEATS_PER_TIMEOUT),
             controllers: mode.controllers.iter().map(|address| address.as_str().into()).collect(),
-            configured_count: mode.controllers.len(),
+            configured_controller_count: mode.controllers.len(),
             last_response_at: vec![now; mode.controllers.len() + 1],
             heartbeat_pending: vec![false; mode.controllers.len() + 1],
             leader: None,
@@ -160,7 +160,7 @@ impl ControllerSession {
     }
 
     pub fn broker_name(&self) -> &str {
-        &self.group.name
+        &self.broker_identity.name
     }
 
     pub fn leader(&self) -> Option<&Arc<str>> {
@@ -196,28 +196,28 @@ impl ControllerSession {
             && let Some(code) = self.next_request_code()
         {
             self.next_request_at = None;
-            self.last_queried = self.leader.unwrap_or((self.last_queried + 1) % self.configured_count);
+            self.last_queried = self.leader.unwrap_or((self.last_queried + 1) % self.configured_controller_count);
             let (address, command) = (self.controllers[self.last_queried].to_string(), self.build_request(code));
             effects.push(Effect::Call(address, command, ReplicaCall::ControllerRequest(code, self.last_queried, now)));
         }
     }
 
     fn send_heartbeats(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
-        let Heartbeat { report, log, confirmed, has_resigned, lacks_master } = heartbeat;
+        let Heartbeat { report, log_end: log, confirm_offset: confirmed, has_resigned, lacks_master } = heartbeat;
         // The Java Controller replaces a master only if it considers it dead, so a heartbeat timeout of 0 is sent to
         // force that.
         let forces_expiry = self.is_java && (has_resigned || report.stopping);
         let mut command = request(code::BROKER_HEARTBEAT);
         BrokerHeartbeatRequest {
-            cluster_name: &self.group.cluster,
-            broker_address: &self.address,
-            broker_name: &self.group.name,
+            cluster_name: &self.broker_identity.cluster,
+            broker_address: &self.own_address,
+            broker_name: &self.broker_identity.name,
             broker_id: self.id,
             epoch: Some(log.epoch.0),
             max_offset: Some(log.end),
             confirm_offset: Some(confirmed),
             heartbeat_timeout_millis: Some(if forces_expiry { 0 } else { self.heartbeat_timeout_millis }),
-            election_priority: Some(self.priority),
+            election_priority: Some(self.election_priority),
         }
         .encode(&mut command.ext);
         report.encode(&mut command.ext);
@@ -272,7 +272,8 @@ impl ControllerSession {
 
     fn build_request(&mut self, code: i32) -> Command {
         let mut command = request(code);
-        let (cluster_name, broker_name, ext) = (&*self.group.cluster, &*self.group.name, &mut command.ext);
+        let (cluster_name, broker_name, ext) =
+            (&*self.broker_identity.cluster, &*self.broker_identity.name, &mut command.ext);
         match (code, &self.registration, self.id) {
             (code::CONTROLLER_GET_NEXT_BROKER_ID, ..) => GroupName { cluster_name, broker_name }.encode(ext),
             (
@@ -284,7 +285,7 @@ impl ControllerSession {
                 AlterFence { fences: self.id == Some(*id) }.encode(ext);
             }
             (code::CONTROLLER_REGISTER_BROKER, _, Some(broker_id)) => {
-                RegisterReplicaRequest { cluster_name, broker_name, broker_id, broker_address: &self.address }
+                RegisterReplicaRequest { cluster_name, broker_name, broker_id, broker_address: &self.own_address }
                     .encode(ext);
             }
             (code::CONTROLLER_ELECT_MASTER, ..) => {
@@ -340,11 +341,13 @@ impl ControllerSession {
             epoch: Term(header.master_epoch),
             master: header.master_id.zip(header.master_address.map(Arc::from)),
             master_incarnation: header.master_life,
-            set: json::from_java(&response.body.to_bytes()).ok()?,
+            sync_state_set: json::from_java(&response.body.to_bytes()).ok()?,
             lease: (sent_at, header.lease_millis.clamp(0, self.heartbeat_timeout_millis)),
-            hand_over: header.hand_over,
+            requests_handover: header.hand_over,
             elects_unclean: header.elects_unclean,
-            alive: header.alive_ids.map(|ids| ids.split(';').filter_map(|id| id.parse().ok()).map(BrokerId).collect()),
+            alive_replicas: header
+                .alive_ids
+                .map(|ids| ids.split(';').filter_map(|id| id.parse().ok()).map(BrokerId).collect()),
         }))
     }
 
@@ -363,7 +366,7 @@ impl ControllerSession {
             Err(reason) => {
                 let last_error = format!("{}: {reason}", self.controllers[controller_index]);
                 if self.last_error.is_none() {
-                    tracing::info!(broker = %self.group, last_error, "a request to a Controller failed; looking for the Controller leader");
+                    tracing::info!(broker = %self.broker_identity, last_error, "a request to a Controller failed; looking for the Controller leader");
                 }
                 self.leader.take_if(|leader| *leader == controller_index);
                 (self.next_request_at, self.last_error) = (Some(now.steady.plus(RETRY_MILLIS)), Some(last_error));
@@ -381,16 +384,19 @@ impl ControllerSession {
     ) -> Result<Option<SessionUpdate>, String> {
         match (code, response.code, self.registration.clone()) {
             (code::CONTROLLER_GET_METADATA_INFO, response::SUCCESS, _) => {
-                self.find_leader(now.steady, controller_index, response)?
+                self.update_leader(now.steady, controller_index, response)?
             }
             (code::CONTROLLER_GET_NEXT_BROKER_ID, response::SUCCESS, _) => {
                 let id = NextBrokerIdResponse::decode(&response.ext).map_err(|error| error.to_string())?.next_broker_id;
                 let temp_identity = self.new_temp_identity(now, id);
-                effects.push(Effect::Save(ReplicaFile::TempIdentity, Some(temp_identity.to_file_content(&self.group))));
+                effects.push(Effect::Save(
+                    ReplicaFile::TempIdentity,
+                    Some(temp_identity.to_file_content(&self.broker_identity)),
+                ));
                 self.registration = RegistrationStep::SaveTempIdentity(temp_identity);
             }
             (code::CONTROLLER_APPLY_BROKER_ID, response::SUCCESS, RegistrationStep::ApplyId(Identity { id, .. })) => {
-                let content = Identity { id, check_code: None }.to_file_content(&self.group);
+                let content = Identity { id, check_code: None }.to_file_content(&self.broker_identity);
                 effects.push(Effect::Save(ReplicaFile::Identity, Some(content)));
                 self.registration = RegistrationStep::SaveId(id);
             }
@@ -418,7 +424,7 @@ impl ControllerSession {
                 return Ok(Some(SessionUpdate::Assigned(Assignment {
                     epoch: Term(header.master_epoch.unwrap_or(0)),
                     master: header.master_id.zip(header.master_address.map(Arc::from)),
-                    set: json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?,
+                    sync_state_set: json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?,
                     lease: (sent_at, self.heartbeat_timeout_millis),
                     elects_unclean: self.elects_unclean == Some(true),
                     ..Assignment::default()
@@ -431,7 +437,7 @@ impl ControllerSession {
         Ok(None)
     }
 
-    fn find_leader(&mut self, now: Moment, controller_index: usize, response: &Command) -> Result<(), String> {
+    fn update_leader(&mut self, now: Moment, controller_index: usize, response: &Command) -> Result<(), String> {
         let header = ControllerMetadata::decode(&response.ext).map_err(|error| error.to_string())?;
         let address = header
             .leader_address
@@ -443,23 +449,23 @@ impl ControllerSession {
             self.controllers.iter().position(|known| &**known == address)
         };
         if known.is_none() {
-            self.controllers.truncate(self.configured_count);
+            self.controllers.truncate(self.configured_controller_count);
             self.controllers.push(address.into());
         }
-        self.leader = self.leader.or(known).or(Some(self.configured_count));
+        self.leader = self.leader.or(known).or(Some(self.configured_controller_count));
         self.elects_unclean = None;
         self.next_heartbeat_at = self.next_heartbeat_at.min(now.plus(RETRY_MILLIS));
         Ok(())
     }
 
     fn new_temp_identity(&self, now: Now, id: BrokerId) -> Identity {
-        Identity { id, check_code: Some(format!("{};{}", self.address, now.wall.0)) }
+        Identity { id, check_code: Some(format!("{};{}", self.own_address, now.wall.0)) }
     }
 
     /// Applies for the replica's id again, after the Controller has lost its store or an operator has removed the
     /// replica from it.
     fn reapply_for_id(&mut self, now: Now) -> Option<SessionUpdate> {
-        tracing::warn!(broker = %self.group, "the Controller does not know this replica; applying for the same id again");
+        tracing::warn!(broker = %self.broker_identity, "the Controller does not know this replica; applying for the same id again");
         self.registration = RegistrationStep::ApplyId(self.new_temp_identity(now, self.id?));
         Some(SessionUpdate::UnknownReplica)
     }

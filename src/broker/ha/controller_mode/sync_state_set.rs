@@ -65,7 +65,7 @@ pub(super) struct SyncStateTracker {
     max_lag_millis: i64,
     min_in_sync: usize,
     agreed: ReplicaIds,
-    epoch: i32,
+    set_epoch: i32,
     desired: ReplicaIds,
     /// The slaves in all proposals that may still be accepted, and whether one of those proposals removes a member.
     proposed: Option<(ReplicaIds, bool)>,
@@ -73,37 +73,37 @@ pub(super) struct SyncStateTracker {
     in_flight: Option<ReplicaIds>,
     next_proposal_at: Moment,
     next_expansion_at: Moment,
-    alive: Option<ReplicaIds>,
+    alive_replicas: Option<ReplicaIds>,
     slaves: BTreeMap<BrokerId, SlaveProgress>,
     /// The end of the log and the time when the master epoch was opened.
-    opened: (PhysicalOffset, Moment),
+    master_epoch_start: (PhysicalOffset, Moment),
     /// The end of the log and the time at the last call of `update`.
     last_update: (PhysicalOffset, Moment),
-    confirmed: PhysicalOffset,
+    confirm_offset: PhysicalOffset,
 }
 
 impl SyncStateTracker {
     pub fn new(own_id: BrokerId, max_lag_millis: i64, min_in_sync: usize) -> SyncStateTracker {
-        SyncStateTracker { own_id, max_lag_millis, min_in_sync, epoch: -1, ..SyncStateTracker::default() }
+        SyncStateTracker { own_id, max_lag_millis, min_in_sync, set_epoch: -1, ..SyncStateTracker::default() }
     }
 
     /// Opens the master epoch, after which slaves may connect. An earlier master may have acknowledged anything before
     /// `start`.
     pub fn open_epoch(&mut self, now: Moment, start: PhysicalOffset) {
-        (self.opened, self.last_update) = ((start, now), (start, now));
+        (self.master_epoch_start, self.last_update) = ((start, now), (start, now));
     }
 
     /// Adopts the set reported by the Controller, if its epoch is newer.
     pub fn apply_controller_set(&mut self, set: &SyncStateSet) {
-        if set.sync_state_set_epoch > self.epoch {
+        if set.sync_state_set_epoch > self.set_epoch {
             self.agreed = set.sync_state_set.iter().copied().map(BrokerId).filter(|id| *id != self.own_id).collect();
             self.agreed.sort_unstable();
-            (self.epoch, self.proposed) = (set.sync_state_set_epoch, None);
+            (self.set_epoch, self.proposed) = (set.sync_state_set_epoch, None);
         }
     }
 
     pub fn set_alive(&mut self, alive: Option<ReplicaIds>) {
-        self.alive = alive;
+        self.alive_replicas = alive;
     }
 
     pub fn agreed(&self) -> &ReplicaIds {
@@ -116,8 +116,8 @@ impl SyncStateTracker {
         self.agreed.iter().chain(proposed).copied()
     }
 
-    pub fn confirmed(&self) -> PhysicalOffset {
-        self.confirmed
+    pub fn confirm_offset(&self) -> PhysicalOffset {
+        self.confirm_offset
     }
 
     /// Returns whether a slave is connected and its lag is small enough to join the set.
@@ -167,19 +167,19 @@ impl SyncStateTracker {
         self.desired.sort_unstable();
 
         let own_limit = match self.is_shrinking() {
-            _ if self.agreed.len() + 1 < self.min_in_sync => self.opened.0,
+            _ if self.agreed.len() + 1 < self.min_in_sync => self.master_epoch_start.0,
             true => ends.flushed,
             false => ends.written,
         };
         let awaited = self.electable().chain(self.desired.iter().copied());
-        self.confirmed =
-            awaited.map(|id| self.acked_offset(id)).fold(own_limit, PhysicalOffset::min).max(self.confirmed);
+        self.confirm_offset =
+            awaited.map(|id| self.acked_offset(id)).fold(own_limit, PhysicalOffset::min).max(self.confirm_offset);
     }
 
     fn should_be_member(&self, now: Moment, id: BrokerId) -> bool {
-        let is_alive = self.alive.as_ref().is_none_or(|alive| alive.contains(&id));
+        let is_alive = self.alive_replicas.as_ref().is_none_or(|alive| alive.contains(&id));
         let Some(SlaveProgress { link: Some(link), caught_up_at, target }) = self.slaves.get(&id) else {
-            return is_alive && now.since(self.opened.1) < GRACE_MILLIS;
+            return is_alive && now.since(self.master_epoch_start.1) < GRACE_MILLIS;
         };
         if self.agreed.contains(&id) {
             return now.since(caught_up_at.unwrap_or(target.1))
@@ -193,7 +193,7 @@ impl SyncStateTracker {
         if self.in_flight.is_some() || now < self.next_proposal_at || self.is_settled() {
             return None;
         }
-        let (needed, shrinks) = (self.confirmed.max(self.opened.0), self.is_shrinking());
+        let (needed, shrinks) = (self.confirm_offset.max(self.master_epoch_start.0), self.is_shrinking());
         if shrinks && flushed < needed
             || self.desired.iter().any(|id| !self.agreed.contains(id) && self.acked_offset(*id) < needed)
         {
@@ -203,7 +203,7 @@ impl SyncStateTracker {
         self.proposed = Some((earlier.chain(self.desired.iter().copied()).collect(), shrinks));
         self.in_flight = Some(self.desired.clone());
         let sync_state_set = self.desired.iter().chain([&self.own_id]).map(|id| id.0).collect();
-        Some(SyncStateSet { sync_state_set, sync_state_set_epoch: self.epoch })
+        Some(SyncStateSet { sync_state_set, sync_state_set_epoch: self.set_epoch })
     }
 
     pub fn on_proposal_outcome(&mut self, now: Moment, outcome: ProposalOutcome) {
@@ -268,7 +268,7 @@ mod tests {
         };
         let ends = LogEnds { written: PhysicalOffset(written), flushed: PhysicalOffset(flushed) };
         set.update(Moment(now), ends, &acked.iter().map(link).collect::<Vec<_>>());
-        (set.confirmed().0, set.propose(Moment(now), ends.flushed).unwrap_or_default().sync_state_set)
+        (set.confirm_offset().0, set.propose(Moment(now), ends.flushed).unwrap_or_default().sync_state_set)
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::replication::epochs::Epochs;
 const TERM_GAP_AFTER_EPOCHS: i32 = 1_000;
 
 /// The kernel's id of the current boot. The page cache survives only as long as this id stays the same.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The content of the boot marker of an incarnation that ran with SYNC_FLUSH, and so acknowledged nothing before it was
 /// flushed.
@@ -38,7 +38,7 @@ impl BootMarker {
     #[must_use]
     pub fn inspect(disk: &dyn Disk, config: &Broker) -> BootMarker {
         let path = config.store.root.join("raftLife");
-        let boot_id = disk.read(Path::new(BOOT_ID)).unwrap_or_default();
+        let boot_id = disk.read(Path::new(BOOT_ID_PATH)).unwrap_or_default();
         let is_async = config.store.flush.disk == FlushDiskType::Async;
         let stopped_cleanly = !disk.exists(&config.store.abort());
         // If the marker is missing or unreadable, a power failure cannot be ruled out.
@@ -139,13 +139,14 @@ pub fn open_state(
     Ok(hard_state)
 }
 
-fn initial_hard_state(saved: Option<HardState>, newest: Option<Term>, config: &Dledger) -> HardState {
-    let is_newer_than_saved_term = |newest: &Term| saved.as_ref().is_none_or(|saved| saved.term < *newest);
-    let first_term =
-        newest.filter(is_newer_than_saved_term).map(|newest| Term(newest.0.saturating_add(TERM_GAP_AFTER_EPOCHS)));
+fn initial_hard_state(saved: Option<HardState>, newest_epoch: Option<Term>, config: &Dledger) -> HardState {
+    let is_newer_than_saved_term = |newest_epoch: &Term| saved.as_ref().is_none_or(|saved| saved.term < *newest_epoch);
+    let first_term = newest_epoch
+        .filter(is_newer_than_saved_term)
+        .map(|newest_epoch| Term(newest_epoch.0.saturating_add(TERM_GAP_AFTER_EPOCHS)));
     // A member without a state file may have belonged to this group before, with another disk.
     let new = || HardState {
-        membership: first_membership(config),
+        membership: initial_membership(config),
         suspected_log_loss: Some(SuspectedLogLoss::Unknown),
         ..HardState::default()
     };
@@ -157,7 +158,7 @@ fn initial_hard_state(saved: Option<HardState>, newest: Option<Term>, config: &D
 }
 
 /// Returns the initial membership. A learner starts with an empty one and receives the membership from the leader.
-fn first_membership(config: &Dledger) -> Membership {
+fn initial_membership(config: &Dledger) -> Membership {
     match config.learners.contains(&config.me) {
         true => Membership::default(),
         false => Membership::initial(config.voters().map(MemberId)),
@@ -214,7 +215,7 @@ mod tests {
 
     #[test]
     fn learner_starts_with_empty_membership() {
-        assert_eq!(first_membership(&config(&[2])), Membership::default());
-        assert_eq!(first_membership(&config(&[1])), Membership::initial([0, 2].map(MemberId)));
+        assert_eq!(initial_membership(&config(&[2])), Membership::default());
+        assert_eq!(initial_membership(&config(&[1])), Membership::initial([0, 2].map(MemberId)));
     }
 }

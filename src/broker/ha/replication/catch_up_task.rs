@@ -27,7 +27,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct MasterOffsetPoller {
     client: Client,
     upstream: watch::Receiver<Upstream>,
-    results: Sender<Inbound>,
+    actor_mailbox: Sender<Inbound>,
     /// The slave's own address; a NameServer may name it as master for a moment after the slave has changed its id.
     own_address: String,
 }
@@ -39,11 +39,11 @@ impl MasterOffsetPoller {
         results: Sender<Inbound>,
     ) -> MasterOffsetPoller {
         let own_address = config.client_endpoint();
-        MasterOffsetPoller { client, upstream, results, own_address }
+        MasterOffsetPoller { client, upstream, actor_mailbox: results, own_address }
     }
 
     pub(in crate::broker) async fn run(mut self) {
-        let mailbox = self.results.clone();
+        let mailbox = self.actor_mailbox.clone();
         tokio::select! {
             () = mailbox.closed() => {}
             () = self.poll_loop() => {}
@@ -58,7 +58,7 @@ impl MasterOffsetPoller {
             let pause = if let Some(master) = master {
                 let status = query_master(&self.client, &master).await;
                 // Sending fails only if the slave's actor has ended.
-                let _ended = self.results.send(Inbound::Event(Event::MasterStatus(status))).await;
+                let _ended = self.actor_mailbox.send(Inbound::Event(Event::MasterStatus(status))).await;
                 POLL_INTERVAL
             } else {
                 Duration::MAX

@@ -80,7 +80,7 @@ impl DivergenceDetector {
     }
 
     /// Returns whether this master started empty and still waits for the other brokers of its name.
-    pub(super) fn expects_others(&self) -> bool {
+    pub(super) fn is_awaiting_members(&self) -> bool {
         self.awaited.is_some()
     }
 

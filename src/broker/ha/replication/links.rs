@@ -17,7 +17,7 @@ pub struct ReplicationLinks {
     /// The traffic statistics of each follower's link.
     pub traffic: BTreeMap<SessionId, Arc<Traffic>>,
     /// The address of the leader from which this broker currently replicates.
-    pub following: Option<String>,
+    pub leader_address: Option<String>,
     /// When the leader last sent something or the link was last established.
     pub last_contact: Millis,
     /// The number of contacts with leaders. Comparing two values shows whether anything arrived in between.
@@ -27,9 +27,9 @@ pub struct ReplicationLinks {
     /// Why this slave does not replicate from its master, or why a slave does not replicate from this master.
     pub divergence_reason: Option<String>,
     /// The offset set by `mqadmin resetMasterFlushOffset`.
-    pub master_flushed: PhysicalOffset,
+    pub master_flush_offset: PhysicalOffset,
     /// The rate of bytes received from the leader.
-    pub rate: Rate,
+    pub receive_rate: Rate,
     /// The time until which a broker that is shutting down waits for its followers.
     pub shutdown_deadline: Option<Moment>,
 }

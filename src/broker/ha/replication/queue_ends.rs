@@ -54,7 +54,7 @@ enum FetchStage {
     #[default]
     All,
     /// The dispatched commit log offset of a Java master, which is recorded as the `position` of the queue ends.
-    Position,
+    DispatchedOffset,
     /// The topics of a Java master.
     Topics { position: i64 },
     /// The max offset of the last remaining queue of the last topic in `topics`. Each topic is listed with its number
@@ -66,7 +66,7 @@ impl FetchStage {
     fn request(&self) -> Command {
         let code = match self {
             FetchStage::All => own::QUEUE_ENDS,
-            FetchStage::Position => request::GET_BROKER_RUNTIME_INFO,
+            FetchStage::DispatchedOffset => request::GET_BROKER_RUNTIME_INFO,
             // Without paging fields, the request returns all topics.
             FetchStage::Topics { .. } => request::GET_ALL_TOPIC_CONFIG,
             FetchStage::Queue { .. } => request::GET_MAX_OFFSET,
@@ -89,9 +89,9 @@ impl FetchStage {
         let body = response.body.to_bytes();
         let to_message = |error: json::JsonError| error.to_string();
         *self = match std::mem::take(self) {
-            FetchStage::All if is_java => FetchStage::Position,
+            FetchStage::All if is_java => FetchStage::DispatchedOffset,
             FetchStage::All => return json::from_java(&body).map(Some).map_err(to_message),
-            FetchStage::Position => {
+            FetchStage::DispatchedOffset => {
                 let KvTable { table } = json::from_java(&body).map_err(to_message)?;
                 let number = |name| table.get(name).and_then(|value: &String| value.parse::<i64>().ok());
                 let end = number("commitLogMaxOffset").ok_or("the response has no commitLogMaxOffset")?;

@@ -24,13 +24,13 @@ use crate::protocol::ids::BrokerId;
 use crate::protocol::json;
 
 /// The base interval at which a table is polled.
-const PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Each multiple of this response size adds one second to the poll interval.
-const BYTES_PER_PAUSE_SECOND: usize = 64 << 10;
+const BYTES_PER_EXTRA_SECOND: usize = 64 << 10;
 /// The longest poll interval, which equals Java's fixed interval.
-const PERIOD_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The longest backoff after a failure.
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The number of entries per page (Java: `splitMetadataSize`).
 const PAGE_SIZE: i32 = 2_000;
 /// If a table changes between its pages more often than this, the fetch fails and is retried later.
@@ -162,7 +162,7 @@ impl SyncPlan {
         }
         if was_active && !self.watch.is_active() {
             for progress in self.progress.values_mut() {
-                progress.due = progress.due.min(now + PERIOD);
+                progress.due = progress.due.min(now + POLL_INTERVAL);
             }
         }
     }
@@ -208,12 +208,13 @@ impl SyncPlan {
                 let pages = std::mem::take(&mut progress.pages);
                 progress.failures = 0;
                 (progress.fetched_at, progress.last_fetch_bytes) = (now, pages.bytes);
-                progress.due = now + if self.watch.is_active() { PERIOD_MAX } else { poll_interval(pages.bytes) };
+                progress.due =
+                    now + if self.watch.is_active() { POLL_INTERVAL_MAX } else { poll_interval(pages.bytes) };
                 self.watch.fetched(table);
                 fetched.map_or(Outcome::Continue, Outcome::Fetched)
             }
             Err(reason) => {
-                let backoff = PERIOD.saturating_mul(1 << progress.failures.min(8)).min(RETRY_MAX);
+                let backoff = POLL_INTERVAL.saturating_mul(1 << progress.failures.min(8)).min(BACKOFF_MAX);
                 let is_first_failure = progress.failures == 0;
                 *progress =
                     TableProgress { due: now + backoff, failures: progress.failures + 1, ..TableProgress::default() };
@@ -332,6 +333,6 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
 }
 
 fn poll_interval(bytes: usize) -> Duration {
-    let extra_periods = u32::try_from(bytes / BYTES_PER_PAUSE_SECOND).unwrap_or(u32::MAX);
-    PERIOD.saturating_add(PERIOD.saturating_mul(extra_periods)).min(PERIOD_MAX)
+    let extra_periods = u32::try_from(bytes / BYTES_PER_EXTRA_SECOND).unwrap_or(u32::MAX);
+    POLL_INTERVAL.saturating_add(POLL_INTERVAL.saturating_mul(extra_periods)).min(POLL_INTERVAL_MAX)
 }

@@ -35,7 +35,7 @@ pub(crate) struct SlaveSyncTask {
     log: watch::Receiver<LogState>,
     /// Whether the slave is the acting master.
     is_acting: watch::Receiver<bool>,
-    results: Sender<Inbound>,
+    actor_mailbox: Sender<Inbound>,
     clock: Arc<dyn Clock>,
     /// The slave's own address; a NameServer may name it as master for a moment after the slave has changed its id.
     own_address: String,
@@ -52,11 +52,11 @@ impl SlaveSyncTask {
     ) -> SlaveSyncTask {
         let own_address = config.client_endpoint();
         let broker_label = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
-        SlaveSyncTask { client, upstream, log, is_acting, results, clock, own_address, id, broker_label }
+        SlaveSyncTask { client, upstream, log, is_acting, actor_mailbox: results, clock, own_address, id, broker_label }
     }
 
     pub(in crate::broker) async fn run(mut self) {
-        let mailbox = self.results.clone();
+        let mailbox = self.actor_mailbox.clone();
         loop {
             let address =
                 self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
@@ -67,7 +67,7 @@ impl SlaveSyncTask {
                 () = mailbox.closed() => return,
                 () = self.sync_tables(address.as_deref()) => return,
                 () = self.sync_request_modes(address.as_deref()) => return,
-                moved = master_changed(self.upstream.clone(), address.as_ref()) => if !moved { return },
+                moved = wait_for_master_change(self.upstream.clone(), address.as_ref()) => if !moved { return },
             }
         }
     }
@@ -84,7 +84,7 @@ impl SlaveSyncTask {
                 && let Ok(response) = self.client.call(master, request, RESPONSE_TIMEOUT).await
                 && let Ok(table) = json::from_java(&response.body.to_bytes())
                 && self
-                    .results
+                    .actor_mailbox
                     .send(Inbound::Event(Event::MetadataFetched(Fetched::RequestModes(table))))
                     .await
                     .is_err()
@@ -98,7 +98,7 @@ impl SlaveSyncTask {
     /// ended.
     async fn await_tables_saved(&self) -> bool {
         let (done, saved) = oneshot::channel();
-        self.results.send(Inbound::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
+        self.actor_mailbox.send(Inbound::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
     }
 
     /// Fetches the tables of one master until the actor ends.
@@ -146,7 +146,7 @@ impl SlaveSyncTask {
                 Outcome::Continue => {}
                 Outcome::Fetched(fetched) => {
                     has_unsaved |= matches!(fetched, Fetched::Topics(_) | Fetched::Groups(_));
-                    if self.results.send(Inbound::Event(Event::MetadataFetched(fetched))).await.is_err() {
+                    if self.actor_mailbox.send(Inbound::Event(Event::MetadataFetched(fetched))).await.is_err() {
                         return;
                     }
                 }
@@ -189,6 +189,6 @@ async fn await_response<T>(request: &mut Option<Pin<Box<impl Future<Output = T>>
 }
 
 /// Waits until the master's address differs from `current`. Returns `false` if the sender of addresses was dropped.
-async fn master_changed(mut upstream: watch::Receiver<Upstream>, current: Option<&String>) -> bool {
+async fn wait_for_master_change(mut upstream: watch::Receiver<Upstream>, current: Option<&String>) -> bool {
     upstream.wait_for(|upstream| upstream.address.as_ref() != current).await.is_ok()
 }

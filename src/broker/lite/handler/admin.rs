@@ -20,7 +20,7 @@ use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
 use crate::store::{LITE_DELETIONS, LiteDeletion};
 
 /// Returns whether a group consumes a topic through its lite topics.
-pub(in crate::broker) fn is_bound(catalogue: &Catalogue, group: &str, topic: &str) -> bool {
+pub(in crate::broker) fn consumes_lite_topics(catalogue: &Catalogue, group: &str, topic: &str) -> bool {
     catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config) == Some(topic))
 }
 
@@ -62,7 +62,7 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
     lite.evictions.clear_group(group);
     journal::write(context, LITE_EVICTIONS, lite.evictions.take_pending_lines());
     if context.catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
-        lite.inherited = InheritedHandles::default();
+        lite.inherited_handles = InheritedHandles::default();
     }
 }
 
@@ -72,7 +72,7 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
 /// deletion of a topic that is recreated immediately, and a crash could restore its offsets. A journal record therefore
 /// marks the point in the commit log at which its lite topics were deleted.
 pub(in crate::broker) fn delete_parent(core: &mut Core, topic: &str, actions: &mut Vec<Action>) {
-    let is_parent = core.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent(config));
+    let is_parent = core.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent_topic(config));
     if is_parent && core.ha.dledger_member().is_none() {
         let (_, context) = &mut lite_and_context(core, actions);
         journal::write(context, LITE_DELETIONS, [LiteDeletion::Parent(topic).to_string()]);

@@ -47,7 +47,7 @@ pub(super) fn lite_and_context<'a>(
     let is_serving = leadership.may_start_deliveries(turn);
     let mut context = LiteContext { turn, catalogue, offsets: &mut consumption.offsets, stats, effects: actions };
     if lite.is_serving != is_serving {
-        lite.begin_term(&mut context, is_serving);
+        lite.begin_generation(&mut context, is_serving);
     }
     (lite, context)
 }
@@ -76,17 +76,17 @@ pub(in crate::broker) fn request(
     let (lite, context) = &mut lite_and_context(core, actions);
     match command.code {
         request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => {
-            lite.handle_admin_query(context, to, command).map(outcome)
+            lite.handle_admin_query(context, to, command).map(respond_or_defer)
         }
         _ if !lite.is_serving => Err(not_serving_error(context.turn)),
         request::POP_LITE_MESSAGE => {
             let header = PopLiteRequest::decode(&command.ext)?;
             let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
             let (consumer, poll) = check_poll(context, to, connection, &PopLiteRequest { invisible_time, ..header })?;
-            lite.poll(context, consumer, poll);
+            lite.register_poll(context, consumer, poll);
             Ok(Outcome::Deferred)
         }
-        request::ACK_MESSAGE => lite.acknowledge(context, to, &AckRequest::decode(&command.ext)?).map(outcome),
+        request::ACK_MESSAGE => lite.acknowledge(context, to, &AckRequest::decode(&command.ext)?).map(respond_or_defer),
         request::CHANGE_MESSAGE_INVISIBLETIME => Ok(lite.change_invisible_time(context, command)?.into()),
         _ => {
             let changes = body::decode_body::<LiteSubscriptions>(command)?.subscription_set;
@@ -192,16 +192,20 @@ pub(in crate::broker) fn on_read_result(
         }
         ReadOutcome::Reset(search, result) => {
             let to = search.to;
-            let outcome = match result {
+            let respond_or_defer = match result {
                 Ok(result) if lite.is_serving => lite.reset(context, search, result),
                 Ok(_) => Err(not_serving_error(context.turn)),
                 Err(reason) => Err(Error::Read { reason }),
             };
-            context.effects.extend(outcome.err().map(|error| LiteEffect::Reply { to, response: error.to_response() }));
+            context
+                .effects
+                .extend(respond_or_defer.err().map(|error| LiteEffect::Reply { to, response: error.to_response() }));
         }
-        ReadOutcome::Expired(term, _) | ReadOutcome::Replayed(term, _) | ReadOutcome::Listed(term, ..)
-            if term != lite.term => {}
-        ReadOutcome::Expired(_, queues) => lite.expire(context, queues),
+        ReadOutcome::Expired(generation, _)
+        | ReadOutcome::Replayed(generation, _)
+        | ReadOutcome::Listed(generation, ..)
+            if generation != lite.generation => {}
+        ReadOutcome::Expired(_, queues) => lite.journal_expired_queues(context, queues),
         ReadOutcome::Replayed(_, result) => lite.on_replay_batch(context, result),
         ReadOutcome::Listed(_, wildcard, queues) => {
             lite.running_listings -= 1;
@@ -224,12 +228,12 @@ pub(in crate::broker) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
     if !lite.is_serving {
         return;
     }
-    lite.replay(context);
+    lite.continue_replay(context);
     if lite.journal.is_replayed() {
-        for request in std::mem::take(&mut lite.deferred) {
+        for request in std::mem::take(&mut lite.deferred_subscriptions) {
             lite.subscribe(context, request);
         }
-        lite.sweep(context);
+        lite.start_sweep_if_due(context);
     }
     lite.serve_polls(context);
 }
@@ -245,7 +249,7 @@ pub(in crate::broker) fn on_connection_closed(
     lite.release_requests(context, connection);
 }
 
-fn outcome(response: Option<Command>) -> Outcome {
+fn respond_or_defer(response: Option<Command>) -> Outcome {
     response.map_or(Outcome::Deferred, Outcome::from)
 }
 
@@ -256,7 +260,7 @@ impl From<LiteEffect> for Action {
             LiteEffect::Scan(scan) => Action::Scan(scan),
             LiteEffect::AppendJournal(messages) => Action::Append { messages, then: AfterAppend::LiteJournal },
             LiteEffect::FindOffsets(search) => Action::FindOffsets { search },
-            LiteEffect::Push { to, command } => Action::NotifyClient { to, command },
+            LiteEffect::NotifyClient { to, command } => Action::NotifyClient { to, command },
         }
     }
 }

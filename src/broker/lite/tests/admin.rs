@@ -62,7 +62,7 @@ fn recreated_group_inherits_no_state() {
     ack_or_change_time(broker, "a0", &[]);
     let waiting = poll(broker, "two", &[("pollTime", "20000")]);
     broker.call(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], "");
-    assert_eq!(received(broker, waiting), POLLING_TIMEOUT);
+    assert_eq!(take_and_describe_response(broker, waiting), POLLING_TIMEOUT);
     create_group(broker, "g", EXCLUSIVE);
     subscribe(broker, "one", "COMPLETE_ADD", "a", "");
     assert_eq!(["two", "one"].map(|client| pop(broker, client, &[])), [POLLING_TIMEOUT, "a0 a1"]);

@@ -112,7 +112,7 @@ fn describe_response(response: &Command) -> String {
 }
 
 /// Describes the response to a poll and remembers its receipt handles.
-fn received(fixture: &mut LiteFixture, id: RequestId) -> String {
+fn take_and_describe_response(fixture: &mut LiteFixture, id: RequestId) -> String {
     let response = fixture.take_response(id).unwrap();
     let (messages, time) = (describe_response(&response), response.ext.get("popTime").unwrap_or_default());
     for message in messages.split(' ') {
@@ -123,7 +123,7 @@ fn received(fixture: &mut LiteFixture, id: RequestId) -> String {
 
 fn pop(fixture: &mut LiteFixture, client: &str, extra: &[(&str, &str)]) -> String {
     let id = poll(fixture, client, extra);
-    received(fixture, id)
+    take_and_describe_response(fixture, id)
 }
 
 /// Acknowledges a message, or changes its invisible time if `extra` fields are given.
@@ -203,13 +203,13 @@ fn a_client_gets_its_own_lite_topics_in_order() {
         (0, 208, None)
     );
     ack_or_change_time(broker, "a0", &[]);
-    assert_eq!(received(broker, waiting), "a2");
+    assert_eq!(take_and_describe_response(broker, waiting), "a2");
     subscribe(broker, "one", "COMPLETE_ADD", "c", "");
     broker.advance_millis(5_000);
     assert_eq!(pop(broker, "one", &[]), "c0 c1");
     let waiting = poll(broker, "one", &[("pollTime", "3000")]);
     broker.advance_millis(3_000);
-    assert_eq!(received(broker, waiting), POLLING_TIMEOUT);
+    assert_eq!(take_and_describe_response(broker, waiting), POLLING_TIMEOUT);
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn unacknowledged_messages_are_redelivered() {
     broker.advance_millis(7_999);
     assert_eq!(broker.take_response(waiting), None);
     broker.advance_millis(1);
-    assert_eq!(received(broker, waiting), "a1+");
+    assert_eq!(take_and_describe_response(broker, waiting), "a1+");
     ack_or_change_time(broker, "a1", &[("invisibleTime", "0"), ("suspend", "true")]);
     assert_eq!(pop(broker, "one", &[]), "a1+", "a suspension does not count");
 }
@@ -313,7 +313,7 @@ fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
 }
 
 /// Returns how many queues the broker examines when each client subscribes and polls once.
-fn examined_for(broker: &mut LiteFixture, clients: &[&str], names: &str) -> usize {
+fn count_examined_queues(broker: &mut LiteFixture, clients: &[&str], names: &str) -> usize {
     let before = broker.machine.core.lite.examined_queues;
     for client in clients {
         subscribe(broker, client, "COMPLETE_ADD", names, "");
@@ -325,7 +325,7 @@ fn examined_for(broker: &mut LiteFixture, clients: &[&str], names: &str) -> usiz
 #[test]
 fn an_unchanged_subscription_examines_no_queue() {
     let broker = &mut lite_fixture("", "");
-    assert_eq!(["abc", "abc", "abcd"].map(|names| examined_for(broker, &["one"], names)), [3, 0, 1]);
+    assert_eq!(["abc", "abc", "abcd"].map(|names| count_examined_queues(broker, &["one"], names)), [3, 0, 1]);
 }
 
 #[test]
@@ -347,10 +347,10 @@ fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
     );
     lite_fixture.advance_millis(0);
     assert_eq!(
-        (lite_fixture.machine.core.lite.examined_queues, received(lite_fixture, first)),
+        (lite_fixture.machine.core.lite.examined_queues, take_and_describe_response(lite_fixture, first)),
         (count, POLLING_TIMEOUT.to_owned())
     );
-    assert_eq!(examined_for(lite_fixture, &["one", "two", "three", "one"], ""), 0);
+    assert_eq!(count_examined_queues(lite_fixture, &["one", "two", "three", "one"], ""), 0);
     send(lite_fixture, "z");
     assert_eq!(pop(lite_fixture, "three", &[]), "z0");
 }

@@ -8,7 +8,7 @@
 use super::*;
 
 /// Returns the clients that were notified to unsubscribe since the last call.
-fn notified(broker: &mut TestBroker) -> Vec<String> {
+fn take_notified_clients(broker: &mut TestBroker) -> Vec<String> {
     let client = |action| match action {
         Action::NotifyClient { command, .. } => command.ext.get("clientId").map(str::to_owned),
         _ => None,
@@ -137,7 +137,7 @@ fn an_evicted_client_stays_evicted_until_it_subscribes_anew() {
     subscribe(broker, "one", "PARTIAL_ADD", "a", "");
     subscribe(broker, "two", "PARTIAL_ADD", "a", "");
     assert_eq!(["one", "two"].map(|client| repeat(broker, client)), [false, true]);
-    assert_eq!(notified(broker), ["one", "one"]);
+    assert_eq!(take_notified_clients(broker), ["one", "one"]);
     restart_cleanly(broker);
     assert_eq!(["one", "two", "one"].map(|client| repeat(broker, client)), [false, true, false]);
     broker.advance_millis(200_000);

@@ -133,7 +133,7 @@ pub(crate) fn group_config(catalogue: &Catalogue, command: &Command) -> Result<C
 }
 
 /// UPDATE_AND_GET_GROUP_FORBIDDEN: forbids or allows a group to read a topic, or only reports the current setting.
-pub(crate) fn group_forbidden(
+pub(crate) fn update_and_get_group_forbidden(
     catalogue: &mut Catalogue,
     turn: &Turn,
     command: &Command,
@@ -145,7 +145,7 @@ pub(crate) fn group_forbidden(
         if !readable {
             catalogue.topic(topic)?;
         }
-        catalogue.groups.forbid_reading(turn.time.wall, group, topic, !readable);
+        catalogue.groups.set_reading_forbidden(turn.time.wall, group, topic, !readable);
     }
     let response = ok_json(&GroupForbidden {
         group: group.to_owned(),

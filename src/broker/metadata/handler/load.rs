@@ -126,7 +126,9 @@ fn is_newer(one: &[u8], other: &[u8]) -> bool {
 fn find_valid_file(disk: &dyn Disk, dir: &Path, file: ConfigFile) -> Result<FileSearch, StartError> {
     let mut search = FileSearch::default();
     for name in [file.file_name().to_owned(), format!("{}.bak", file.file_name())] {
-        let problem = match read(disk, &dir.join(&name), file).map_err(|error| unreadable_error(dir, file, &error))? {
+        let problem = match read_and_validate(disk, &dir.join(&name), file)
+            .map_err(|error| unreadable_error(dir, file, &error))?
+        {
             FileContent::Valid(content) => {
                 search.valid = Some((name, content));
                 break;
@@ -150,7 +152,7 @@ fn find_valid_file(disk: &dyn Disk, dir: &Path, file: ConfigFile) -> Result<File
 const MISSING: &str = "it is missing";
 const EMPTY: &str = "it is empty";
 
-fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<FileContent> {
+fn read_and_validate(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<FileContent> {
     if !disk.exists(path) {
         return Ok(FileContent::MissingOrEmpty(MISSING));
     }
@@ -181,7 +183,7 @@ fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<FileC
 }
 
 pub(crate) fn unreadable_error(dir: &Path, file: ConfigFile, error: &dyn std::fmt::Display) -> StartError {
-    StartError::File { dir: dir.display().to_string(), file: file.file_name(), reason: error.to_string() }
+    StartError::MetadataFile { dir: dir.display().to_string(), file: file.file_name(), reason: error.to_string() }
 }
 
 /// Rebuilds lost tables from the store as far as possible, and logs a warning for each lost file. `catalogue` holds the
@@ -197,8 +199,9 @@ pub(crate) fn restore_lost_tables(
         if fallback.is_none() && problem == MISSING && !should_exist(catalogue, turn, *file) {
             continue;
         }
-        let is_moved = fallback.as_ref().is_some_and(|fallback| !fallback.starts_with(file.file_name()));
-        if is_moved {
+        let is_from_other_offsets_file =
+            fallback.as_ref().is_some_and(|fallback| !fallback.starts_with(file.file_name()));
+        if is_from_other_offsets_file {
             consumption.offsets.mark_migrated(now);
         }
         let consequence = match file {
@@ -222,7 +225,7 @@ pub(crate) fn restore_lost_tables(
         };
         let path = turn.config.store.config_dir().join(file.file_name());
         match fallback {
-            Some(fallback) if is_moved => {
+            Some(fallback) if is_from_other_offsets_file => {
                 tracing::warn!("{}: {problem}; using {fallback}, because enableLmq was changed", path.display());
             }
             Some(fallback) => {

@@ -17,10 +17,10 @@ impl Core {
         self.persist_tables(actions);
         let interval_millis = millis(self.turn.config.consumer_offset_flush_interval);
         let due = self.consumption.offsets.is_dirty()
-            && is_due(now, self.responses.metadata_writes.offsets_saved_at, interval_millis);
+            && is_due(now, self.responses.metadata_writes.offsets_write_started_at, interval_millis);
         let file = ConfigFile::offsets(&self.turn.config.store);
         if self.responses.metadata_writes.try_start_write(file, due) {
-            self.responses.metadata_writes.offsets_saved_at = now;
+            self.responses.metadata_writes.offsets_write_started_at = now;
             let content = self.consumption.offsets.begin_persist();
             actions.push(Action::Persist { file, content });
         }
@@ -30,9 +30,9 @@ impl Core {
         let is_reappending = self.turn.view.expiring_before().is_some();
         let interval_millis = if is_reappending { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
         let due = self.schedule.delays.is_dirty()
-            && is_due(now, self.responses.metadata_writes.delays_saved_at, interval_millis);
+            && is_due(now, self.responses.metadata_writes.delays_write_started_at, interval_millis);
         if self.responses.metadata_writes.try_start_write(ConfigFile::DelayOffsets, due) {
-            self.responses.metadata_writes.delays_saved_at = now;
+            self.responses.metadata_writes.delays_write_started_at = now;
             let content = self.schedule.delays.begin_persist(self.turn.time.wall);
             actions.push(Action::Persist { file: ConfigFile::DelayOffsets, content });
         }

@@ -30,11 +30,16 @@ pub(crate) fn message(turn: &Turn, topic: &str) -> Option<NewMessage> {
 
 /// Registers a pending tombstone and returns the action that appends it. `request_id` is the delete request, if any, to
 /// respond to after the append.
-pub(crate) fn append(catalogue: &mut Catalogue, turn: &Turn, to: Option<RequestId>, topic: &str) -> Option<Action> {
+pub(crate) fn append(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    request_id: Option<RequestId>,
+    topic: &str,
+) -> Option<Action> {
     let messages = Append { messages: smallvec![message(turn, topic)?] };
     let topic: Arc<str> = topic.into();
-    catalogue.tombstones.begin(turn, Arc::clone(&topic));
-    Some(Action::Append { messages, then: AfterAppend::Tombstone { to, topic } })
+    catalogue.tombstones.on_append_started(turn, Arc::clone(&topic));
+    Some(Action::Append { messages, then: AfterAppend::Tombstone { to: request_id, topic } })
 }
 
 /// Records the result of appending a tombstone and returns the response to the delete request.

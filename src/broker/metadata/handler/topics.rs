@@ -37,7 +37,7 @@ use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
 use crate::broker::engine::request::{RequestId, ok, ok_json};
-use crate::broker::metadata::attributes::{alter, parse};
+use crate::broker::metadata::attributes::{alter_topic, parse_changes};
 use crate::broker::metadata::lookup::TOPICS_FULL;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::requests::body::decode_body;
@@ -55,7 +55,7 @@ impl Core {
     pub(crate) fn delete_topic(
         &mut self,
         now: Millis,
-        to: RequestId,
+        request_id: RequestId,
         command: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
@@ -71,7 +71,9 @@ impl Core {
         let needs_tombstone = self.ha.log.member.is_none() && !requested_topics.is_empty();
         remove_topics(self, now, requested_topics, actions);
         remove_retry_topics(self, now, retry_topics, actions);
-        if needs_tombstone && let Some(append) = tombstone::append(&mut self.metadata, &self.turn, Some(to), name) {
+        if needs_tombstone
+            && let Some(append) = tombstone::append(&mut self.metadata, &self.turn, Some(request_id), name)
+        {
             actions.push(append);
             return Ok(Outcome::Deferred);
         }
@@ -131,7 +133,7 @@ pub(crate) fn update_topic(catalogue: &mut Catalogue, turn: &Turn, command: &Com
         reason: format!("topicFilterType is {filter:?}, expected SINGLE_TAG or MULTI_TAG"),
     })?;
     let requested = TopicConfig {
-        attributes: parse(header.attributes.unwrap_or_default())?,
+        attributes: parse_changes(header.attributes.unwrap_or_default())?,
         order: header.order,
         perm: header.perm,
         read_queue_nums: header.read_queue_nums,
@@ -182,7 +184,7 @@ fn validate_topic(catalogue: &Catalogue, turn: &Turn, mut topic: TopicConfig) ->
         return Err(Error::InvalidParameter { reason });
     }
     let current = catalogue.topics.get(name).map(|(_, existing)| &existing.attributes);
-    topic.attributes = alter(current, &topic.attributes)?;
+    topic.attributes = alter_topic(current, &topic.attributes)?;
     Ok(topic)
 }
 
@@ -232,7 +234,7 @@ pub(crate) fn topic_config(catalogue: &Catalogue, command: &Command) -> Result<C
 /// GET_SYSTEM_TOPIC_LIST_FROM_BROKER.
 pub(crate) fn system_topic_list(catalogue: &Catalogue) -> Command {
     let fixed = topic_name::system_topics().iter().map(|topic| (*topic).to_owned());
-    let broker_specific = catalogue.topics.system().iter().map(ToString::to_string);
+    let broker_specific = catalogue.topics.system_topic_names().iter().map(ToString::to_string);
     ok_json(&TopicList { broker_addr: None, topic_list: fixed.chain(broker_specific).collect() })
 }
 
@@ -243,7 +245,7 @@ pub(crate) fn groups_of_topic(
     command: &Command,
 ) -> Result<Command, Error> {
     let topic = TopicRequest::decode(&command.ext)?.topic;
-    let groups = clients.consumers.groups_of(topic).chain(consumption.offsets.groups_of(topic));
+    let groups = clients.consumers.groups_subscribed_to(topic).chain(consumption.offsets.groups_of(topic));
     Ok(ok_json(&GroupList { group_list: groups.map(ToString::to_string).collect() }))
 }
 
@@ -281,7 +283,7 @@ pub(crate) struct PageRange {
 /// one entry before the end.
 pub(crate) fn requested_page(
     version: DataVersion,
-    total: usize,
+    entry_count: usize,
     client_version: Option<&str>,
     first: Option<i32>,
     size: Option<i32>,
@@ -294,6 +296,6 @@ pub(crate) fn requested_page(
         .is_some_and(|client_version| client_version == version);
     let first = first.filter(|_| is_same_version).and_then(|first| usize::try_from(first).ok()).unwrap_or(0);
     let size = size.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_SIZE_MAX).min(PAGE_SIZE_MAX);
-    let size = if first + size + 1 == total { size + 1 } else { size };
+    let size = if first + size + 1 == entry_count { size + 1 } else { size };
     PageRange { first, size }
 }

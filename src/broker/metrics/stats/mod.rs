@@ -100,8 +100,8 @@ impl PutLatency {
     /// longest put.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "the value is only displayed")]
-    pub fn quantile(&self, share: f64) -> f64 {
-        let target = self.count() as f64 * share;
+    pub fn quantile(&self, fraction: f64) -> f64 {
+        let target = self.count() as f64 * fraction;
         let mut cumulative = 0.0;
         for (count, bound) in self.buckets.iter().zip(PUT_MILLIS_BOUNDS) {
             cumulative += *count as f64;
@@ -140,11 +140,11 @@ pub struct Stats {
     /// Bytes stored.
     pub put_bytes: u64,
     put_latency: PutLatency,
-    put_latency_minute: PutLatency,
+    put_latency_current_minute: PutLatency,
     put_latency_last_minute: Option<PutLatency>,
     minute_started_at: Option<Moment>,
     /// Samples of the totals over the last ten minutes, oldest first.
-    recent: VecDeque<(Moment, Totals)>,
+    recent_totals: VecDeque<(Moment, Totals)>,
     /// Totals at the last two midnights, for "today" and "yesterday".
     daily_totals: DailyTotals,
     minute_window_sampled_at: Option<Moment>,
@@ -188,7 +188,7 @@ impl Stats {
     /// Records the latency of a finished put in milliseconds.
     pub fn record_put_latency_millis(&mut self, millis: i64) {
         self.put_latency.add(millis);
-        self.put_latency_minute.add(millis);
+        self.put_latency_current_minute.add(millis);
     }
 
     /// Returns the latency of all puts since startup.
@@ -201,7 +201,7 @@ impl Stats {
     /// During the first minute, it covers the puts so far.
     #[must_use]
     pub fn put_latency_last_minute(&self) -> &PutLatency {
-        self.put_latency_last_minute.as_ref().unwrap_or(&self.put_latency_minute)
+        self.put_latency_last_minute.as_ref().unwrap_or(&self.put_latency_current_minute)
     }
 
     /// Counts one put of `messages` messages (at least one) with a total size of `bytes`. If `kind` is `None`, the put
@@ -209,7 +209,7 @@ impl Stats {
     pub fn put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
         self.put.add(now, messages);
         self.put_bytes += bytes;
-        let stats = self.topics.entry(Arc::clone(topic)).or_insert_with(|| new_topic(&mut self.topic_slots_used));
+        let stats = self.topics.entry(Arc::clone(topic)).or_insert_with(|| new_topic_stats(&mut self.topic_slots_used));
         stats.put_nums.add(now, messages);
         stats.put_size.add(now, bytes);
         let Some(kind) = kind else { return };
@@ -265,7 +265,7 @@ impl Stats {
 
     fn add_group_totals(&mut self, topic: &Arc<str>, group: &Arc<str>, delta: &GroupTotals) -> &mut GroupStats {
         let key = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
-        let counts = self.groups.entry(key).or_insert_with(|| new_pair(&mut self.pair_slots_used));
+        let counts = self.groups.entry(key).or_insert_with(|| new_pair_stats(&mut self.pair_slots_used));
         counts.totals.add(delta);
         if !counts.has_own_series {
             self.other_pairs.add(delta);
@@ -277,14 +277,14 @@ impl Stats {
     /// increase from 0.
     pub fn preregister_topic(&mut self, topic: &Arc<str>, is_likely_used: impl FnOnce() -> bool) {
         if self.topic_slots_used < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
-            self.topics.insert(Arc::clone(topic), new_topic(&mut self.topic_slots_used));
+            self.topics.insert(Arc::clone(topic), new_topic_stats(&mut self.topic_slots_used));
         }
     }
 
     /// Like `preregister_topic`, for a topic and a group that consumes it.
     pub fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
         if self.pair_slots_used < PAIR_SERIES_MAX && !self.groups.contains_key(pair) && is_likely_used() {
-            self.groups.insert(pair.clone(), new_pair(&mut self.pair_slots_used));
+            self.groups.insert(pair.clone(), new_pair_stats(&mut self.pair_slots_used));
         }
     }
 
@@ -380,7 +380,8 @@ impl Stats {
     pub fn rates(&self, now: Moment, counter: impl Fn(&Totals) -> u64) -> [f64; 3] {
         let current = counter(&self.totals());
         RATE_WINDOWS_MILLIS.map(|window| {
-            let start = self.recent.iter().rfind(|(at, _)| now.since(*at) >= window).or(self.recent.front());
+            let start =
+                self.recent_totals.iter().rfind(|(at, _)| now.since(*at) >= window).or(self.recent_totals.front());
             let Some((at, then)) = start else { return 0.0 };
             let millis = now.since(*at);
             if millis <= 0 { 0.0 } else { (current - counter(then)) as f64 * 1000.0 / millis as f64 }
@@ -417,9 +418,9 @@ impl Stats {
         }
         self.minute_window_sampled_at = Some(now);
         self.roll_minute(now);
-        self.recent.push_back((now, self.totals()));
-        if self.recent.len() > RECENT_SAMPLES_MAX {
-            self.recent.pop_front();
+        self.recent_totals.push_back((now, self.totals()));
+        if self.recent_totals.len() > RECENT_SAMPLES_MAX {
+            self.recent_totals.pop_front();
         }
         if due.hour_window {
             self.hour_window_sampled_at = Some(now);
@@ -439,7 +440,7 @@ impl Stats {
             &mut self.acks,
         ];
         for counter in per_topic.chain(per_group).chain(totals) {
-            counter.sample(now, &due);
+            counter.take_samples(now, &due);
         }
     }
 
@@ -468,7 +469,7 @@ impl Stats {
         let began = *self.minute_started_at.get_or_insert(now);
         if now.since(began) >= MINUTE_MILLIS {
             self.minute_started_at = Some(now);
-            self.put_latency_last_minute = Some(std::mem::take(&mut self.put_latency_minute));
+            self.put_latency_last_minute = Some(std::mem::take(&mut self.put_latency_current_minute));
         }
     }
 
@@ -487,12 +488,12 @@ impl Stats {
     }
 }
 
-fn new_topic(series_count: &mut usize) -> Box<TopicStats> {
-    Box::new(TopicStats { has_own_series: try_take_slot(series_count, TOPIC_SERIES_MAX), ..TopicStats::default() })
+fn new_topic_stats(slots_used: &mut usize) -> Box<TopicStats> {
+    Box::new(TopicStats { has_own_series: try_take_slot(slots_used, TOPIC_SERIES_MAX), ..TopicStats::default() })
 }
 
-fn new_pair(series_count: &mut usize) -> GroupStats {
-    GroupStats { has_own_series: try_take_slot(series_count, PAIR_SERIES_MAX), ..GroupStats::default() }
+fn new_pair_stats(slots_used: &mut usize) -> GroupStats {
+    GroupStats { has_own_series: try_take_slot(slots_used, PAIR_SERIES_MAX), ..GroupStats::default() }
 }
 
 /// Takes a series slot and returns true, or returns false if none is free.

@@ -17,7 +17,7 @@ pub(super) const HOUR_MILLIS: i64 = 3_600_000;
 struct Sample {
     at: Moment,
     value: u64,
-    times: u64,
+    event_count: u64,
 }
 
 /// The samples of one window, oldest first.
@@ -27,9 +27,9 @@ struct Window {
 }
 
 impl Window {
-    fn sample(&mut self, sample: Sample, period_millis: i64, samples_max: usize) {
+    fn add_sample(&mut self, sample: Sample, period_millis: i64, samples_max: usize) {
         if self.samples.is_empty() {
-            self.samples.push_back(Sample { at: sample.at.plus(-period_millis), value: 0, times: 0 });
+            self.samples.push_back(Sample { at: sample.at.plus(-period_millis), value: 0, event_count: 0 });
         }
         self.samples.push_back(sample);
         while self.samples.len() > samples_max {
@@ -43,12 +43,12 @@ impl Window {
             return BrokerStatsItem::default();
         };
         let sum = last.value - first.value;
-        let times = last.times - first.times;
+        let event_count = last.event_count - first.event_count;
         let millis = last.at.since(first.at).max(1);
         BrokerStatsItem {
             sum: i64::try_from(sum).unwrap_or(i64::MAX),
             tps: sum as f64 * 1000.0 / millis as f64,
-            avgpt: if times > 0 { sum as f64 / times as f64 } else { 0.0 },
+            avgpt: if event_count > 0 { sum as f64 / event_count as f64 } else { 0.0 },
         }
     }
 }
@@ -57,7 +57,7 @@ impl Window {
 #[derive(Debug, Default)]
 pub struct WindowedCounter {
     value: u64,
-    times: u64,
+    event_count: u64,
     last_updated: Moment,
     /// Boxed so that a topic's counters, which every send updates, stay close together in memory. `None` until the
     /// counter has been used and then sampled.
@@ -75,7 +75,7 @@ impl WindowedCounter {
     /// Adds `value` as one event.
     pub fn add(&mut self, now: Moment, value: u64) {
         self.value += value;
-        self.times += 1;
+        self.event_count += 1;
         self.last_updated = now;
     }
 
@@ -87,7 +87,7 @@ impl WindowedCounter {
 
     /// Whether anything was ever counted.
     pub(super) fn is_used(&self) -> bool {
-        self.times > 0
+        self.event_count > 0
     }
 
     /// When something was counted last.
@@ -103,20 +103,20 @@ impl WindowedCounter {
         BrokerStatsData { stats_minute: minute.read(), stats_hour: hour.read(), stats_day: day.read() }
     }
 
-    pub(super) fn sample(&mut self, now: Moment, due: &DueWindows) {
+    pub(super) fn take_samples(&mut self, now: Moment, due: &DueWindows) {
         if !self.is_used() {
             return;
         }
-        let sample = Sample { at: now, value: self.value, times: self.times };
+        let sample = Sample { at: now, value: self.value, event_count: self.event_count };
         let windows = self.windows.get_or_insert_default();
         if due.minute_window {
-            windows.minute.sample(sample, MINUTE_WINDOW_SAMPLE_MILLIS, 7);
+            windows.minute.add_sample(sample, MINUTE_WINDOW_SAMPLE_MILLIS, 7);
         }
         if due.hour_window {
-            windows.hour.sample(sample, HOUR_WINDOW_SAMPLE_MILLIS, 7);
+            windows.hour.add_sample(sample, HOUR_WINDOW_SAMPLE_MILLIS, 7);
         }
         if due.day_window {
-            windows.day.sample(sample, HOUR_MILLIS, 25);
+            windows.day.add_sample(sample, HOUR_MILLIS, 25);
         }
     }
 }

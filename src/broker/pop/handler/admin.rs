@@ -6,9 +6,9 @@
 //! offsets are those that a DLedger leader has not appended to its log yet. A *tombstone* is the record of a topic's
 //! deletion.
 
-use super::goal;
-use super::respond_when;
-use super::satisfied_end;
+use super::end_offset_meeting;
+use super::respond_with_durability;
+use super::response_durability;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
@@ -45,7 +45,7 @@ pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
     };
     core.pop.admin_responses.expect(to, ExpectedResponse { service_id, files });
     // Save the offsets now, so that they are written together with the other tables.
-    core.responses.metadata_writes.save_offsets_now(core.turn.time.steady, &core.turn.config);
+    core.responses.metadata_writes.make_offsets_due(core.turn.time.steady, &core.turn.config);
     Ok(())
 }
 
@@ -63,7 +63,13 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
     }
     let since = core.turn.time.steady;
     core.ha.next_offsets_record_at = since;
-    core.pop.admin_responses.hold(HeldResponse { request_id: to, response, service_id, held_since: since, due: since });
+    core.pop.admin_responses.hold(HeldResponse {
+        request_id: to,
+        response,
+        service_id,
+        held_since: since,
+        recheck_at: since,
+    });
     None
 }
 
@@ -77,7 +83,9 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
         let due = held.held_since.plus(APPEND_TIMEOUT_MILLIS);
         match applied.map(|service| service.journal.end) {
             Some(journal_end) => respond_when_durable(core, held, journal_end, actions),
-            None if core.turn.time.steady < due => core.pop.admin_responses.hold(HeldResponse { due, ..held }),
+            None if core.turn.time.steady < due => {
+                core.pop.admin_responses.hold(HeldResponse { recheck_at: due, ..held })
+            }
             None => {
                 let reason = "the change may not apply to messages in flight yet, repeat the request".to_owned();
                 actions.push(Action::Reply { to: held.request_id, response: Error::Busy { reason }.to_response() });
@@ -89,7 +97,7 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
 /// Sends a held response once its records are durable. The POP records end at `journal_end`; the offset records of a
 /// DLedger group may be anywhere in the log.
 fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: PhysicalOffset, actions: &mut Vec<Action>) {
-    let (mut goal, log_end) = (goal(core), core.turn.view.log_range().1);
+    let (mut goal, log_end) = (response_durability(core), core.turn.view.log_range().1);
     let own_end = journal_end.max(core.metadata.tombstones.latest_end().min(log_end));
     let required_end = if core.ha.dledger_member().is_some() { log_end } else { own_end };
     // Flush even with ASYNC_FLUSH, because the changed tables are already on disk.
@@ -98,6 +106,6 @@ fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: Physic
         actions.push(Action::FlushLog);
     }
     // Waiting responses are queued in commit log order, so this one waits for the current end of the log.
-    let end = if satisfied_end(core, goal) >= required_end { PhysicalOffset(0) } else { log_end };
-    respond_when(core, vec![(held.request_id, held.response)], (goal, end), actions);
+    let end = if end_offset_meeting(core, goal) >= required_end { PhysicalOffset(0) } else { log_end };
+    respond_with_durability(core, vec![(held.request_id, held.response)], (goal, end), actions);
 }

@@ -69,7 +69,7 @@ enum Strategy {
 
 impl Strategy {
     /// Returns the index of the member that gets queue `index` out of `queues`.
-    fn owner(self, index: usize, queues: usize, members: usize) -> usize {
+    fn owner_index(self, index: usize, queues: usize, members: usize) -> usize {
         let (per_member, remainder) = (queues / members, queues % members);
         match self {
             Strategy::AverageByCircle => index % members,
@@ -111,8 +111,9 @@ impl AllocationRule {
                 vec![queues[member_index.checked_rem(count)?]]
             }
             AllocationRule::Subset { strategy, member_index, members, neighbours } => {
-                let is_own =
-                    |index| (strategy.owner(index, count, members) + members - member_index) % members <= neighbours;
+                let is_own = |index| {
+                    (strategy.owner_index(index, count, members) + members - member_index) % members <= neighbours
+                };
                 (0..count).filter(|index| is_own(*index)).map(|index| queues[index]).collect()
             }
         })

@@ -101,16 +101,16 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     {
         return;
     }
-    let progress = progress(core);
+    let broker_progress = broker_progress(core);
     let (PopState { service: Some(service), admin_changes, .. }, mut cx) = split_core(core, actions) else {
         return;
     };
-    service.run_maintenance(admin_changes, progress, &mut cx);
+    service.run_maintenance(admin_changes, broker_progress, &mut cx);
     // A duplicate ack writes no record, but its response must wait for the same durability as the first ack's.
     let (responses, is_safe) =
-        (std::mem::take(&mut service.journal.responses), service.journal.end <= progress.acknowledged_end);
+        (std::mem::take(&mut service.journal.responses), service.journal.end <= broker_progress.respondable_end);
     let end = if is_safe { PhysicalOffset(0) } else { core.turn.view.log_range().1 };
-    respond(core, responses, end, actions);
+    respond_after_durable(core, responses, end, actions);
     append_metadata_changes(&mut core.metadata, &core.ha, &core.turn, core.turn.time.wall, first_new_action, actions);
 }
 
@@ -123,7 +123,7 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
                 service.revive_log.on_appended(queue, appended_at.queue_offset);
             }
             service.journal.on_appended(appended_at.end, &responses);
-            respond(core, responses, appended_at.end, actions);
+            respond_after_durable(core, responses, appended_at.end, actions);
         }
         (AppendPurpose::Record { responses, .. }, service, result) => {
             let error = result.err().unwrap_or_else(not_loaded_error);
@@ -150,32 +150,37 @@ pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
     let Some(service) = core.pop.service.as_ref().filter(|service| service.is_loaded) else {
         // A slave that follows a master holds back no files, because the master copies the needed messages to the end
         // of the log. Any other broker may serve consumers next, and does not know yet which messages it needs.
-        let may_serve = core.ha.is_delivering(&core.turn) || core.ha.links.following.is_none();
+        let may_serve = core.ha.is_delivering(&core.turn) || core.ha.links.leader_address.is_none();
         let has_unread = || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);
         return (may_serve && has_unread()).then_some(PhysicalOffset(0));
     };
     let in_flight = service.leases.checkpoints().values().map(|checkpoint| checkpoint.min_physical_offset());
-    in_flight.chain(service.commits.retention_pin()).min()
+    in_flight.chain(service.commit_rounds.retention_pin()).min()
 }
 
-fn respond(core: &mut Core, responses: Vec<(RequestId, Command)>, end: PhysicalOffset, actions: &mut Vec<Action>) {
+fn respond_after_durable(
+    core: &mut Core,
+    responses: Vec<(RequestId, Command)>,
+    end: PhysicalOffset,
+    actions: &mut Vec<Action>,
+) {
     if !responses.is_empty() {
-        let goal = goal(core);
-        respond_when(core, responses, (goal, end), actions);
+        let response_durability = response_durability(core);
+        respond_with_durability(core, responses, (response_durability, end), actions);
     }
 }
 
 /// Sends the responses once the commit log meets the durability `goal` up to `end`.
-fn respond_when(
+fn respond_with_durability(
     core: &mut Core,
     responses: Vec<(RequestId, Command)>,
-    (goal, end): (Durability, PhysicalOffset),
+    (response_durability, end): (Durability, PhysicalOffset),
     actions: &mut Vec<Action>,
 ) {
-    let after = if satisfied_end(core, goal) >= end {
+    let after = if end_offset_meeting(core, response_durability) >= end {
         ResponseGate::Immediate
     } else {
-        ResponseGate::BestEffort { durability: goal, end }
+        ResponseGate::BestEffort { durability: response_durability, end }
     };
     for (to, response) in responses {
         if matches!(after, ResponseGate::BestEffort { .. }) && !response.body.is_empty() {
@@ -187,7 +192,7 @@ fn respond_when(
 
 /// Returns the durability that POP responses wait for. It is the same as for a send, except that replication is not
 /// awaited while the slaves are offline or far behind, so that consumers can continue.
-fn goal(core: &Core) -> Durability {
+fn response_durability(core: &Core) -> Durability {
     let local_only = Durability { flush: core.turn.waits_for_flush(), ..Durability::default() };
     let gap_max = core.turn.config.replication.max_gap_not_in_sync;
     let is_within_gap = |replicated_end: PhysicalOffset| {
@@ -196,29 +201,29 @@ fn goal(core: &Core) -> Durability {
     core.ha
         .required_durability(&core.turn, true)
         .ok()
-        .filter(|goal| is_within_gap(core.ha.replicated_offset(goal.replicas)))
+        .filter(|response_durability| is_within_gap(core.ha.replicated_offset(response_durability.replicas)))
         .unwrap_or(local_only)
 }
 
 /// Returns the offset up to which the commit log meets `goal`.
-fn satisfied_end(core: &Core, goal: Durability) -> PhysicalOffset {
+fn end_offset_meeting(core: &Core, response_durability: Durability) -> PhysicalOffset {
     let view = &core.turn.view;
-    let replicated_end = core.ha.replicated_offset(goal.replicas);
-    [goal.flush.then(|| view.flushed()), goal.commit.then(|| view.dispatched())]
+    let replicated_end = core.ha.replicated_offset(response_durability.replicas);
+    [response_durability.flush.then(|| view.flushed()), response_durability.commit.then(|| view.dispatched())]
         .into_iter()
         .flatten()
         .fold(replicated_end, Ord::min)
 }
 
-fn progress(core: &Core) -> BrokerProgress {
-    let (view, satisfied_end) = (&core.turn.view, satisfied_end(core, goal(core)));
+fn broker_progress(core: &Core) -> BrokerProgress {
+    let (view, end_offset_meeting) = (&core.turn.view, end_offset_meeting(core, response_durability(core)));
     BrokerProgress {
         durable_end: if core.turn.is_slave() {
             PhysicalOffset(i64::MAX)
         } else {
-            core.ha.safe_end_offset(&core.turn).min(satisfied_end)
+            core.ha.safe_end_offset(&core.turn).min(end_offset_meeting)
         },
-        acknowledged_end: satisfied_end,
+        respondable_end: end_offset_meeting,
         has_waiters: !core.responses.waiters.is_empty(),
         timers_fired_until: view.timers_delivered_until().min(core.turn.time.wall),
     }

@@ -54,7 +54,7 @@ impl OffsetCommits {
     /// Defers the cursor's offset commits until the next round has finished, and keeps retention from deleting the
     /// commit log from `physical` on until then. This is needed, for example, after the message at that offset was
     /// copied to a retry topic or to the internal topic `POP_KEPT`: the original is needed until the copy is durable.
-    pub fn on_message_copied(&mut self, cursor: &mut Cursor, physical: PhysicalOffset) {
+    pub fn retain_until_next_round(&mut self, cursor: &mut Cursor, physical: PhysicalOffset) {
         cursor.durable_in_round = self.rounds_started + 1;
         self.oldest_copied = Some(self.oldest_copied.map_or(physical, |from| from.min(physical)));
     }

@@ -33,7 +33,7 @@ mod tag {
     pub const LONG_CHECKPOINT: &str = "longCk";
     pub const ORDERED_CHECKPOINT: &str = "orderCk";
     pub const RESET: &str = "reset";
-    pub const REVIVAL: &str = "revival";
+    pub const REVIVE_MARKER: &str = "revival";
 }
 
 /// A checkpoint whose invisible time exceeds this is also sent through a timer.
@@ -106,7 +106,7 @@ impl RecordBuilder<'_> {
     #[must_use]
     pub fn revive_marker(&self, key: &CheckpointKey, offset: QueueOffset) -> NewMessage {
         let body = ReviveBody { acked: Some(offset.0), ..self.key_body(key) };
-        self.message(key.revive_queue, tag::REVIVAL, &body, self.now)
+        self.message(key.revive_queue, tag::REVIVE_MARKER, &body, self.now)
     }
 
     /// Builds an ack to be sent through a timer. It is due after the checkpoint's timer, however late that one is.
@@ -237,7 +237,7 @@ impl ReviveRecord {
         let (queue, pop_time) = (GroupQueue { topic_group, id: QueueId(body.queue) }, Millis(body.pop_time));
         match record.property(key::TAGS).unwrap_or_default() {
             tag::RESET => Ok(ReviveRecord::Reset(queue)),
-            tag @ (tag::ACK | tag::REVIVAL) => {
+            tag @ (tag::ACK | tag::REVIVE_MARKER) => {
                 let ack =
                     ReviveRecord::Ack { queue, pop_time, offsets: body.acked.into_iter().map(QueueOffset).collect() };
                 Ok(if tag == tag::ACK { ack } else { ReviveRecord::ReviveMarker(Box::new(ack)) })

@@ -209,15 +209,15 @@ impl LeaseTable {
         debug_assert!(!checkpoint.leases.is_empty(), "no checkpoint is empty");
         self.last_id += 1;
         let id = CheckpointId(self.last_id);
-        self.link(id, Box::new(checkpoint));
+        self.insert_into_indexes(id, Box::new(checkpoint));
         id
     }
 
     /// Modifies a checkpoint and updates the indexes. `change` must not add or remove messages.
     pub fn update(&mut self, id: CheckpointId, change: impl FnOnce(&mut Checkpoint)) {
-        if let Some(mut checkpoint) = self.unlink(id) {
+        if let Some(mut checkpoint) = self.remove_from_indexes(id) {
             change(&mut checkpoint);
-            self.link(id, checkpoint);
+            self.insert_into_indexes(id, checkpoint);
         }
     }
 
@@ -227,7 +227,7 @@ impl LeaseTable {
         let id = *cursor.leases.get(&offset)?;
         let checkpoint = self.checkpoints.get_mut(&id)?;
         if checkpoint.leases.len() == 1 {
-            return self.unlink(id).map(|checkpoint| checkpoint.key);
+            return self.remove_from_indexes(id).map(|checkpoint| checkpoint.key);
         }
         cursor.remove(offset, checkpoint);
         let lease = checkpoint.leases.remove(checkpoint.leases.iter().position(|lease| lease.offset == offset)?);
@@ -239,7 +239,7 @@ impl LeaseTable {
         Some(checkpoint.key.clone())
     }
 
-    fn link(&mut self, id: CheckpointId, checkpoint: Box<Checkpoint>) {
+    fn insert_into_indexes(&mut self, id: CheckpointId, checkpoint: Box<Checkpoint>) {
         let cursor = self.cursor_mut(&checkpoint.key.queue);
         checkpoint.leases.iter().for_each(|lease| cursor.add(lease.offset, id, &checkpoint));
         match checkpoint.phase {
@@ -252,7 +252,7 @@ impl LeaseTable {
         self.checkpoints.insert(id, checkpoint);
     }
 
-    fn unlink(&mut self, id: CheckpointId) -> Option<Box<Checkpoint>> {
+    fn remove_from_indexes(&mut self, id: CheckpointId) -> Option<Box<Checkpoint>> {
         let checkpoint = self.checkpoints.remove(&id)?;
         let cursor = self.cursors.get_mut(&checkpoint.key.queue)?;
         checkpoint.leases.iter().for_each(|lease| cursor.remove(lease.offset, &checkpoint));

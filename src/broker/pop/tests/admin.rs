@@ -98,7 +98,7 @@ fn a_group_that_becomes_ordered_gets_its_waiting_retries_first() {
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[("order", "true"), ("maxMsgNums", "2")])), "a' b'");
     test_broker.advance_millis(INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED)), "a'' b'' new");
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 2 * INVISIBLE_MILLIS);
     let popped = pop(test_broker, ORDERED);
     assert_eq!(bodies_with_retry_marks(&popped), "a''' b''' new'");
@@ -118,7 +118,7 @@ fn skipping_discards_retries_and_a_backward_reset_keeps_them() {
             let broker = &mut with_pending_work(config_lines);
             reset_to_time(broker, time, &[]);
             if restarts {
-                restart_keeping_offsets(broker, true);
+                restart_keeping_offsets_if(broker, true);
             }
             assert_eq!(drain(broker), expected, "to {time}, {config_lines}, restart: {restarts}");
         }
@@ -134,7 +134,7 @@ fn repeated_backward_reset_keeps_older_messages_in_flight() {
         reset(test_broker, "2");
         reset(test_broker, "2");
         if restarts {
-            restart_keeping_offsets(test_broker, true);
+            restart_keeping_offsets_if(test_broker, true);
         }
         ack(test_broker, &popped[0]);
         ack(test_broker, &popped[2]);
@@ -247,7 +247,7 @@ fn retries_are_deleted_with_their_topic_or_group() {
         operation(broker);
         assert!(broker.machine.core.metadata.topics.get("%RETRY%g_t").is_none());
         broker.create_topic("t");
-        restart_keeping_offsets(broker, true);
+        restart_keeping_offsets_if(broker, true);
         assert_eq!(drain(broker), expected);
     }
 }
@@ -256,7 +256,7 @@ fn retries_are_deleted_with_their_topic_or_group() {
 fn a_group_that_is_deleted_without_its_offsets_loses_no_message() {
     let broker = &mut with_pending_work("");
     delete_group(broker, "g", false);
-    restart_keeping_offsets(broker, true);
+    restart_keeping_offsets_if(broker, true);
     assert_eq!(drain(broker), "hidden' retried'' waits''");
 }
 
@@ -303,7 +303,7 @@ fn reset_response_waits_until_its_records_are_flushed() {
 #[test]
 fn a_reset_in_the_first_turn_after_a_restart_applies_to_the_checkpoints_in_the_log() {
     let broker = &mut with_pending_work("");
-    restart_without_turn(broker, true);
+    restart_paused_keeping_offsets_if(broker, true);
     reset(broker, "0");
     assert_eq!(drain(broker), "hidden' retried retried'' waits waits''");
 }

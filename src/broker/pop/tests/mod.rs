@@ -157,18 +157,18 @@ fn wait(broker: &mut TestBroker, millis: i64) {
 
 /// Restarts the broker with only its commit log and metadata tables. If `keeps_offsets` is false, the consumer offsets
 /// are lost as if they had never been saved.
-fn restart_keeping_offsets(broker: &mut TestBroker, has_offsets: bool) {
-    restart_without_turn(broker, has_offsets);
+fn restart_keeping_offsets_if(broker: &mut TestBroker, keeps_offsets: bool) {
+    restart_paused_keeping_offsets_if(broker, keeps_offsets);
     broker.advance_millis(1);
 }
 
 /// Restarts the broker like `restart_keeping_offsets_if`, but does not let it process its first batch of events (turn).
-fn restart_without_turn(broker: &mut TestBroker, has_offsets: bool) {
+fn restart_paused_keeping_offsets_if(broker: &mut TestBroker, keeps_offsets: bool) {
     let core = &broker.machine.core;
     let loaded = LoadedMetadata {
         topics: Some(core.metadata.topics.to_json()),
         groups: Some(core.metadata.groups.to_json()),
-        consumer_offsets: has_offsets.then(|| core.consumption.offsets.to_json()),
+        consumer_offsets: keeps_offsets.then(|| core.consumption.offsets.to_json()),
         ..LoadedMetadata::default()
     };
     broker.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, broker.now, 8).unwrap();

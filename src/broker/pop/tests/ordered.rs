@@ -27,7 +27,7 @@ fn unacked_message_is_redelivered_first_and_its_old_handle_is_stale() {
     test_broker.advance_millis(1);
     assert_eq!(poll_result(test_broker, waiting).as_deref(), Some("b' c"));
     ack(test_broker, &popped[1]);
-    restart_keeping_offsets(test_broker, false);
+    restart_keeping_offsets_if(test_broker, false);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_TWO)), "");
     wait(test_broker, INVISIBLE_MILLIS + 250);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_TWO)), "b'' c'");
@@ -78,7 +78,7 @@ fn the_whole_batch_is_redelivered_when_its_first_message_is_unacked() {
     for restarts in [false, true] {
         let (broker, _) = &mut with_unacked_head();
         if restarts {
-            restart_keeping_offsets(broker, true);
+            restart_keeping_offsets_if(broker, true);
         }
         assert_eq!(bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), "");
         wait(broker, INVISIBLE_MILLIS + 250);
@@ -96,7 +96,7 @@ fn the_whole_batch_is_redelivered_when_its_first_message_is_unacked() {
 #[test]
 fn out_of_order_acks_apply_once_the_head_is_acked_even_after_a_restart() {
     let (broker, popped) = &mut with_unacked_head();
-    restart_keeping_offsets(broker, false);
+    restart_keeping_offsets_if(broker, false);
     ack(broker, &popped[0]);
     wait(broker, 3 * INVISIBLE_MILLIS);
     assert_eq!((&*bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), committed(broker)), ("d", Some(3)));

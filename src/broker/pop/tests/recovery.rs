@@ -19,7 +19,7 @@ fn restart_restores_acks_invisible_messages_and_valid_handles() {
             [0, 0]
         );
         wait(test_broker, 1_000);
-        restart_keeping_offsets(test_broker, has_offsets);
+        restart_keeping_offsets_if(test_broker, has_offsets);
         let mut rest = pop(test_broker, &[]);
         rest.sort_by_key(|popped| popped.attempts);
         assert_eq!(bodies_with_retry_marks(&rest), "new revived'");
@@ -46,7 +46,7 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
         next.advance_millis(1);
         assert!(next.machine.store.lead());
         next.produce("t", 1, "b", "");
-        restart_keeping_offsets(next, false);
+        restart_keeping_offsets_if(next, false);
         wait(next, 3 * INVISIBLE_MILLIS);
         assert_eq!(next.machine.store.view().queue_range("%RETRY%g_t", QueueId(0)).max.0, 1, "{records} records");
     }
@@ -85,12 +85,12 @@ fn old_checkpoints_undo_neither_a_reset_nor_a_deletion() {
     let test_broker = &mut broker("", &["a", "b"]);
     pop(test_broker, &[]).iter().for_each(|popped| ack(test_broker, popped));
     reset(test_broker, "1");
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "b");
     assert_eq!(call(test_broker, request::DELETE_TOPIC_IN_BROKER, &[]).code, 0);
     test_broker.create_topic("t");
     ["x", "y", "z"].iter().for_each(|body| drop(test_broker.produce("t", 0, body, "")));
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 2 * INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "x y z");
 }
@@ -107,7 +107,7 @@ fn one_long_invisible_time_does_not_force_a_full_replay_at_startup() {
         test_broker.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0)).unwrap().0
             > REPLAY_RECORDS_BASE
     );
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 8 * INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "slow'");
 }

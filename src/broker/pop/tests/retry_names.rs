@@ -61,7 +61,7 @@ fn groups_that_share_a_retry_topic_get_and_lose_only_their_own_retries() {
         let broker = &mut with_shared_retry_topic();
         operation(broker);
         let pulled = pull(broker, "a_b_d", SHARED_RETRY_TOPIC);
-        restart_keeping_offsets(broker, true);
+        restart_keeping_offsets_if(broker, true);
         assert_eq!([pop_as(broker, "a", "b_d"), pop_as(broker, "a_b", "d"), pulled], expected);
     }
 }
@@ -98,7 +98,7 @@ fn too_long_retry_topic_name_causes_redelivery_from_the_original_queue() {
         test_broker.produce(&topic, 0, "a", "");
         for expected in ["a", "a'", "a''"] {
             assert_eq!(pop_as(test_broker, &group, &topic), expected);
-            restart_keeping_offsets(test_broker, true);
+            restart_keeping_offsets_if(test_broker, true);
             wait(test_broker, 2 * INVISIBLE_MILLIS);
         }
         assert!(test_broker.machine.core.metadata.topics.names().all(|name| name.len() <= 255));

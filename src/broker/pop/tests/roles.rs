@@ -39,7 +39,7 @@ fn acting_master_serves_pops_and_the_master_redelivers_only_unacked_ones() {
     wait(test_broker, 500);
     assert_eq!(test_broker.machine.store.view().log_range(), log);
 
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 2 * INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "left");
 }
@@ -54,7 +54,7 @@ fn master_returns(broker: &mut TestBroker) {
 fn master_enters_pre_online(broker: &mut TestBroker) {
     let handover = broker.call(own::STEP_DOWN, &[], "").body.to_bytes();
     assert_eq!(call(broker, request::POP_MESSAGE, &[]).code, 14);
-    restart_without_turn(broker, true);
+    restart_paused_keeping_offsets_if(broker, true);
     let Core { pop: pops, turn, consumption, .. } = &mut broker.machine.core;
     pops.receive_handover("slave", &handover, turn).unwrap();
     pops.record_slave_offsets("slave", &consumption.offsets);
@@ -78,7 +78,7 @@ fn messages_acked_at_a_slave_are_not_redelivered_by_its_master() {
     assert_eq!(poll_result(test_broker, waiting), Some(String::new()));
     ack(test_broker, &popped_at_slave[3]);
     // By now the master has written all handed-over state to its commit log.
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     let new = pop(test_broker, &[]);
     assert_eq!(bodies_with_retry_marks(&new), "new");
     ack(test_broker, &new[0]);

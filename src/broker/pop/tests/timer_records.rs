@@ -33,7 +33,7 @@ fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
     ack(test_broker, &popped[0]);
     wait(test_broker, 2_000);
     test_broker.now = test_broker.now.plus(LONG_INVISIBLE_MILLIS);
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 3_000);
     let again = pop(test_broker, &[]);
     assert_eq!(bodies_with_retry_marks(&again), "left'");
@@ -45,7 +45,7 @@ fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
         Some(test_broker.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max + -1),
         "no ack is kept"
     );
-    restart_keeping_offsets(test_broker, false);
+    restart_keeping_offsets_if(test_broker, false);
     wait(test_broker, 3_000);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
 }
@@ -55,11 +55,11 @@ fn a_congested_slot_accepts_the_ack_of_a_timer_checkpoint() {
     let test_broker = &mut broker("timerCongestNumEachSlot = 10", &["a"]);
     send_timers(test_broker, 30, LONG_INVISIBLE_MILLIS + 5_000);
     wait(test_broker, 5_000);
-    assert!(!test_broker.machine.store.view().timer_metrics().unwrap().congested.is_empty());
+    assert!(!test_broker.machine.store.view().timer_metrics().unwrap().congested_slots.is_empty());
     let popped = pop_long(test_broker);
     ack(test_broker, &popped[0]);
     test_broker.advance_millis(1);
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     test_broker.advance_millis(LONG_INVISIBLE_MILLIS - 1_000);
     wait(test_broker, 5_000);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
@@ -88,7 +88,7 @@ fn an_ack_from_before_a_restart_is_final_while_other_timers_wait() {
     let popped = pop(test_broker, &[]);
     ack(test_broker, &popped[0]);
     test_broker.advance_millis(1);
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 5_000);
     let log = test_broker.machine.store.view().log_range();
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
@@ -102,7 +102,7 @@ fn an_ack_after_a_restart_is_final_and_counts_once() {
     let test_broker = &mut broker("", &["a"]);
     let popped = pop_long(test_broker);
     test_broker.advance_millis(1);
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     ack(test_broker, &popped[0]);
     let log = test_broker.machine.store.view().log_range();
     ack(test_broker, &popped[0]);
@@ -115,7 +115,7 @@ fn a_handle_from_before_a_restart_does_not_undo_a_reset() {
     let test_broker = &mut broker("", &["a"]);
     let popped = pop_long(test_broker);
     test_broker.advance_millis(1);
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     reset(test_broker, "1");
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
     wait(test_broker, 5_000);
@@ -127,7 +127,7 @@ fn a_timer_checkpoint_from_before_a_restart_does_not_undo_an_ack() {
     let test_broker = &mut broker("", &["a"]);
     let popped = pop_long(test_broker);
     test_broker.advance_millis(1);
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     ack(test_broker, &popped[0]);
     // The checkpoint's timer has fired, but the timer of its ack has not.
     test_broker.advance_millis(LONG_INVISIBLE_MILLIS - 500);

@@ -55,7 +55,7 @@ fn a_repeated_pop_gets_the_same_messages() {
         let test_broker = &mut broker("", &["a", "b", "c"]);
         let attempt_id = |id| [("attemptId", id), ("maxMsgNums", "2"), ("order", order)];
         let first = pop(test_broker, &attempt_id("1"));
-        restart_keeping_offsets(test_broker, false);
+        restart_keeping_offsets_if(test_broker, false);
         let second = pop(test_broker, &attempt_id("1"));
         assert_eq!([bodies_with_retry_marks(&first), bodies_with_retry_marks(&second)], ["a b", "a b"]);
         ack(test_broker, &first[0]);
@@ -66,7 +66,7 @@ fn a_repeated_pop_gets_the_same_messages() {
 }
 
 #[test]
-fn a_batch_is_one_record_and_the_offset_follows_the_last_ack() {
+fn a_batch_is_one_record_and_the_offset_advances_when_all_messages_are_acked() {
     let test_broker = &mut broker("", &["a", "b", "c"]);
     let popped = pop(test_broker, &[]);
     let time = test_broker.now.wall;
@@ -93,8 +93,8 @@ fn initial_offset_of_a_new_group_matches_java() {
     let first = |config_lines, mode| {
         bodies_with_retry_marks(&pop(&mut broker(config_lines, &["a", "b"]), &[("initMode", mode)]))
     };
-    let old = "initPopOffsetByCheckMsgInMem = false";
-    assert_eq!([first("", "1"), first(old, "0"), first(old, "1")], ["a b", "a b", "b"]);
+    let memory_check_off = "initPopOffsetByCheckMsgInMem = false";
+    assert_eq!([first("", "1"), first(memory_check_off, "0"), first(memory_check_off, "1")], ["a b", "a b", "b"]);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn extreme_invisible_and_poll_times_do_not_overflow() {
     let test_broker = &mut broker("", &["a"]);
     let longest = i64::MAX.to_string();
     let popped = pop(test_broker, &[("invisibleTime", &longest), ("pollTime", &longest)]);
-    restart_keeping_offsets(test_broker, true);
+    restart_keeping_offsets_if(test_broker, true);
     assert_eq!([i64::MAX, i64::MIN].map(|millis| change_invisible_time(test_broker, &popped[0], millis, &[])), [0, 0]);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a'");
 }
@@ -197,7 +197,7 @@ fn the_old_retry_topic_is_drained_after_a_switch_to_the_new_one() {
         let config_lines = format!("enableRetryTopicV2 = true\nretrieveMessageFromPopRetryTopicV1 = {reads_v1}");
         let config = &mut test_broker.machine.core.turn.config;
         *config = crate::broker::testing::broker_config(&config.store.root, &config_lines);
-        restart_keeping_offsets(test_broker, true);
+        restart_keeping_offsets_if(test_broker, true);
         for expected in expected {
             assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), expected);
             test_broker.advance_millis(INVISIBLE_MILLIS);

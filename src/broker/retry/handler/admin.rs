@@ -74,7 +74,7 @@ impl<'a> RetryTopics<'a> {
             queue,
             from: self.consumer_offset(topic_group, queue).unwrap_or(to),
             to,
-            end: self.turn.view.queue_range(&topic_group.topic, queue).max,
+            max_offset: self.turn.view.queue_range(&topic_group.topic, queue).max,
         });
         let skipped = reset_plan::skipped_queues(target, &moves.collect::<Vec<_>>(), self.turn.time.wall);
         for &(queue, to) in offsets {
@@ -109,7 +109,7 @@ impl<'a> RetryTopics<'a> {
         let covers_all_queues =
             queues == (0..readable) && self.offsets.queues_of(topic_group).iter().all(|id| id.0 < readable);
         let queues = (!covers_all_queues).then_some(queues);
-        for retry_topic in self.pop_retry_topics(topic_group) {
+        for retry_topic in self.restore_and_list_pop_retry_topics(topic_group) {
             self.discard_pop_retries(&retry_topic, &topic_group.group, queues.clone());
         }
         self.discard(
@@ -171,7 +171,7 @@ impl<'a> RetryTopics<'a> {
     fn remove_pop_retries(&mut self, topic_groups: &BTreeSet<TopicGroup>) -> Vec<Arc<str>> {
         let mut unused = Vec::new();
         for topic_group in topic_groups {
-            for retry_topic in self.pop_retry_topics(topic_group) {
+            for retry_topic in self.restore_and_list_pop_retry_topics(topic_group) {
                 match self.is_shared(&retry_topic, topic_group) {
                     true => self.discard_pop_retries(&retry_topic, &topic_group.group, None),
                     false => unused.push(retry_topic),
@@ -198,7 +198,7 @@ impl<'a> RetryTopics<'a> {
 
     /// Returns the existing POP retry topics of a topic and group, in both the v1 and v2 naming. A topic that a crash
     /// left in the commit log but not in the topic table is added to the table again.
-    fn pop_retry_topics(&mut self, topic_group: &TopicGroup) -> Vec<Arc<str>> {
+    fn restore_and_list_pop_retry_topics(&mut self, topic_group: &TopicGroup) -> Vec<Arc<str>> {
         let names =
             [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&topic_group.topic, &topic_group.group));
         let existing = names.iter().filter_map(|name| {
@@ -227,7 +227,7 @@ impl<'a> RetryTopics<'a> {
     fn discard(&mut self, retry_topic: &str, owner: RetryOwner, queues: Option<Range<i32>>) {
         let turn = self.turn;
         let (log_start, end) = turn.view.log_range();
-        let discard = Discard { owner, queues, end, time: turn.time.wall };
+        let discard = Discard { owner, queues, log_end: end, discarded_at: turn.time.wall };
         // In a DLedger group the topic's settings have to fit into one message.
         let bytes_max = ATTRIBUTE_BYTES_MAX.min(turn.config.store.max_message_bytes / 2);
         self.update_topic(retry_topic, |config| {

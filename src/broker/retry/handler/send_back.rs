@@ -22,7 +22,7 @@ use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::metadata::Catalogue;
 use crate::broker::scheduled::Schedule;
-use crate::broker::scheduled::delay::handler::escape;
+use crate::broker::scheduled::delay::handler::escape_action;
 use crate::broker::send::handler::apply_delay_level;
 use crate::broker::send::property_limit;
 use crate::protocol::command::Command;
@@ -46,7 +46,7 @@ pub struct SendBack {
     request_id: RequestId,
     physical_offset: PhysicalOffset,
     group: Arc<str>,
-    retry_queues: i32,
+    retry_queue_count: i32,
     retry_queue: QueueId,
     unit_mode: bool,
     delay_level: i32,
@@ -84,7 +84,7 @@ impl Core {
             request_id: to,
             physical_offset: header.offset,
             group,
-            retry_queues: settings.retry_queue_nums,
+            retry_queue_count: settings.retry_queue_nums,
             retry_queue: self.next_queue(settings.retry_queue_nums),
             unit_mode: header.unit_mode,
             delay_level: header.delay_level,
@@ -113,7 +113,7 @@ fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> 
     let sys_flag = if send_back.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
     let (retry_topic, config) = catalogue
         .topics
-        .get_or_create(turn.time.wall, &name, send_back.retry_queues, false, sys_flag)
+        .get_or_create(turn.time.wall, &name, send_back.retry_queue_count, false, sys_flag)
         .ok_or(TOPICS_FULL)?;
     if !perm::is_writable(config.perm) {
         return Err(Error::TopicNotWritable { topic: name });
@@ -188,7 +188,7 @@ pub(in crate::broker) fn on_send_back_record(
     }
     let (to, group) = (send_back.request_id, Arc::clone(&send_back.group));
     if turn.is_slave() {
-        actions.push(escape(
+        actions.push(escape_action(
             catalogue,
             copy,
             AfterEscape::SendBack { to, group, topic: original_topic, is_dead_letter },
@@ -218,5 +218,5 @@ fn dead_letter_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str) -> Res
     if turn.is_slave() {
         return Ok(topic_name::dlq_topic(group).into());
     }
-    catalogue.dead_letter_topic(turn, group)
+    catalogue.ensure_dead_letter_topic(turn, group)
 }

@@ -20,7 +20,7 @@ impl ActorHost {
     /// Fetches the topic's current route and responds to request `to` with the queues assigned to the client. The
     /// request's slot is the handle through which its response is sent.
     pub(super) fn query_assignment(&mut self, to: RequestId, assignment: ClientAssignment) {
-        let Some(slot) = self.slots.remove(&to) else { return };
+        let Some(slot) = self.reply_slots.remove(&to) else { return };
         let (client, servers) = (self.resources.client.clone(), (self.resources.name_servers)());
         let task = async move {
             slot.respond(assignment.to_response(fetch_route(&client, &servers, &assignment.topic).await.as_ref()))

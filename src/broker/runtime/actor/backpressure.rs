@@ -59,16 +59,16 @@ impl ActorHost {
         self.resources.readers.scan_for_recipients(scan, recipients);
     }
 
-    pub(super) fn await_capacity(&mut self, congested: Vec<Connection>) {
+    pub(super) fn notify_when_capacity_frees(&mut self, congested: Vec<Connection>) {
         for connection in congested {
             if self.backpressure.congested.insert(connection.id()) {
-                self.resources.readers.await_capacity(connection);
+                self.resources.readers.notify_when_capacity_frees(connection);
             }
         }
     }
 
     pub(super) fn charge_response(&mut self, to: RequestId, bytes: usize) {
-        if let Some(connection) = self.slots.get(&to).and_then(ReplySlot::connection) {
+        if let Some(connection) = self.reply_slots.get(&to).and_then(ReplySlot::connection) {
             self.backpressure.response_charges.insert(to, connection.charge(bytes));
         }
     }

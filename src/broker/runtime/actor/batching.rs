@@ -18,15 +18,15 @@ const MANY_CONNECTIONS: u32 = 4;
 pub(super) struct RecentConnections {
     /// One bit per connection, by its number modulo 64.
     connection_bits: u64,
-    requests: u32,
+    requests_in_window: u32,
     has_many: bool,
 }
 
 impl RecentConnections {
     pub(super) fn record_request(&mut self, connection: ConnectionId) {
         self.connection_bits |= 1 << (connection.0 % 64);
-        self.requests += 1;
-        if self.requests == WINDOW_REQUESTS {
+        self.requests_in_window += 1;
+        if self.requests_in_window == WINDOW_REQUESTS {
             *self = RecentConnections {
                 has_many: self.connection_bits.count_ones() >= MANY_CONNECTIONS,
                 ..RecentConnections::default()

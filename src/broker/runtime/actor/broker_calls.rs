@@ -45,9 +45,9 @@ impl ActorHost {
 
     /// Queues a message for the task that forwards messages to other masters (Java: `EscapeBridge`). `write_queues` is
     /// the number of write queues of its topic.
-    pub(super) fn escape(&self, message: NewMessage, queues: i32, then: AfterEscape) {
+    pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
         let (done, stored) = oneshot::channel();
-        let refused = self.resources.escapes.try_send(EscapeRequest { message, write_queues: queues, done }).err();
+        let refused = self.resources.escapes.try_send(EscapeRequest { message, write_queues, done }).err();
         let results = self.resources.results.clone();
         let task = async move {
             let result = match refused {

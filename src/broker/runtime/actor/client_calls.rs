@@ -25,9 +25,9 @@ const ALL_RESPONSES_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl ActorHost {
     /// Sends a request to a client and relays its response, or responds with an error.
-    pub(super) fn call_client(&mut self, to: ConnectionId, command: Command, then: RequestId) {
-        let Some(slot) = self.slots.remove(&then) else { return };
-        let Some(connection) = self.connections.get(&to).cloned() else {
+    pub(super) fn call_client(&mut self, connection_id: ConnectionId, command: Command, original_request: RequestId) {
+        let Some(slot) = self.reply_slots.remove(&original_request) else { return };
+        let Some(connection) = self.connections.get(&connection_id).cloned() else {
             let reason = "the client has just disconnected".to_owned();
             slot.respond(Error::ConsumerNotOnline { reason }.to_response());
             return;
@@ -61,8 +61,13 @@ impl ActorHost {
     }
 
     /// Sends a request to several clients concurrently and responds with their merged responses.
-    pub(super) fn call_clients(&mut self, clients: Vec<(Arc<str>, ConnectionId)>, command: &Command, then: RequestId) {
-        let Some(slot) = self.slots.remove(&then) else { return };
+    pub(super) fn call_clients(
+        &mut self,
+        clients: Vec<(Arc<str>, ConnectionId)>,
+        command: &Command,
+        original_request: RequestId,
+    ) {
+        let Some(slot) = self.reply_slots.remove(&original_request) else { return };
         let (responses, mut gathered) = mailbox::bounded(clients.len());
         for (client, connection) in clients {
             let Some(connection) = self.connections.get(&connection).cloned() else { continue };

@@ -20,7 +20,7 @@ use crate::remoting::{Connection, ConnectionId};
 impl ActorHost {
     /// Registers the connection of a request and returns `None`. If the connection is unregistered and already closed,
     /// returns its id instead, so that the caller can report the close.
-    pub(super) fn register_or_report_closed(&mut self, connection: Connection) -> Option<ConnectionId> {
+    pub(super) fn register_or_return_closed(&mut self, connection: Connection) -> Option<ConnectionId> {
         let id = connection.id();
         match self.connections.entry(id) {
             // If the connection has closed, its notification is handled after this request.

@@ -62,13 +62,13 @@ impl ActorHost {
         leader: Option<MemberId>,
         request_address: Option<SocketAddr>,
     ) {
-        self.followed = FollowedLeader { term: Some(term), leader, request_address };
+        self.followed_leader = FollowedLeader { term: Some(term), leader, request_address };
         self.refresh_upstream(core);
     }
 
     /// Publishes the leader's addresses to the replication tasks, waking them only if something changed.
     pub(super) fn refresh_upstream(&self, core: &Core) {
-        let FollowedLeader { term, leader, request_address } = self.followed;
+        let FollowedLeader { term, leader, request_address } = self.followed_leader;
         let Some(config) = &core.turn.config.dledger else { return };
         let address = leader.and_then(|leader| config.peer(leader.0)).map(|peer| peer.address.clone());
         let local_link = leader.and_then(|leader| self.resources.local_links.borrow().get(&leader).cloned());

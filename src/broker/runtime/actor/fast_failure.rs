@@ -26,8 +26,8 @@ pub(super) struct WriteStalls(VecDeque<(Duration, Duration)>);
 
 impl WriteStalls {
     /// Records a finished write if it was slow enough to count as a stall.
-    pub(super) fn record_write(&mut self, started_at: Duration, elapsed: Duration, limit: Duration) {
-        if elapsed * STALL_THRESHOLD_DIVISOR < limit {
+    pub(super) fn record_write(&mut self, started_at: Duration, elapsed: Duration, send_wait_limit: Duration) {
+        if elapsed * STALL_THRESHOLD_DIVISOR < send_wait_limit {
             return;
         }
         if self.0.len() == STALLS_MAX {
@@ -38,7 +38,7 @@ impl WriteStalls {
 
     /// Returns the total time spent in stalls since `received_at`. Forgets the stalls if all of them ended before that
     /// time.
-    pub(super) fn stalled_since(&mut self, received_at: Duration) -> Duration {
+    pub(super) fn prune_and_sum_since(&mut self, received_at: Duration) -> Duration {
         if self.0.back().is_none_or(|(_, ended)| *ended <= received_at) {
             // Requests are handled in arrival order, so these stalls cannot affect any later request.
             self.0.clear();
@@ -54,12 +54,12 @@ pub(in crate::broker) fn is_send(code: i32) -> bool {
 
 impl ActorHost {
     /// Returns the rejection for a send that has waited too long, or `None` for any other request.
-    pub(super) fn fast_failure_response(&mut self, request: &Request, send_wait: Duration) -> Option<Command> {
+    pub(super) fn fast_failure_response(&mut self, request: &Request, send_wait_limit: Duration) -> Option<Command> {
         if self.write_stalls.0.is_empty() || !is_send(request.command.code) {
             return None;
         }
-        let waited = self.write_stalls.stalled_since(request.reply.entered()?);
-        if waited.is_zero() || waited < send_wait {
+        let waited = self.write_stalls.prune_and_sum_since(request.reply.entered()?);
+        if waited.is_zero() || waited < send_wait_limit {
             return None;
         }
         let waiting = self.resources.mailbox.len();
@@ -84,7 +84,7 @@ mod tests {
             stalls.record_write(millis(started_at), millis(elapsed), millis(200));
         }
         let mut check = |received_at: u64, expected: u64| {
-            assert_eq!(stalls.stalled_since(millis(received_at)), millis(expected), "{received_at}");
+            assert_eq!(stalls.prune_and_sum_since(millis(received_at)), millis(expected), "{received_at}");
         };
         check(0, 170);
         check(300, 70);

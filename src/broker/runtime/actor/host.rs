@@ -21,18 +21,18 @@ impl Host for ActorHost {
             return (self.resources.env.tasks.run_disk_io(work), Duration::ZERO);
         };
         let started_at = self.resources.env.clock.monotonic();
-        self.resources.stages.on_write_started(started_at + busy_after);
+        self.resources.stage_metrics.on_write_started(started_at + busy_after);
         let tasks = &self.resources.env.tasks;
         let result = match self.low_load.may_block_in_place(started_at) {
             true => tasks.run_disk_io_at_low_load(work),
             false => tasks.run_disk_io(work),
         };
-        self.resources.stages.on_write_finished();
+        self.resources.stage_metrics.on_write_finished();
         let elapsed = self.resources.env.clock.monotonic().saturating_sub(started_at);
         self.write_stalls.record_write(started_at, elapsed, send_wait);
         self.low_load.record_write(started_at, elapsed);
-        self.resources.stages.append.record_duration(elapsed);
-        self.resources.stages.appends.record_size(appends);
+        self.resources.stage_metrics.append.record_duration(elapsed);
+        self.resources.stage_metrics.appends_per_write.record_size(appends);
         (result, elapsed)
     }
 
@@ -41,12 +41,12 @@ impl Host for ActorHost {
     }
 
     fn submit_job(&mut self, job: crate::store::Job) {
-        let job = self.pool_job(job);
-        self.jobs.push_back(job);
+        let job = self.wrap_store_job(job);
+        self.unsubmitted_jobs.push_back(job);
     }
 
     fn respond_lazily(&mut self, _: &Core, to: RequestId, response: Box<dyn LazyResponse>) {
-        match self.slots.remove(&to) {
+        match self.reply_slots.remove(&to) {
             Some(slot) if self.low_load.is_active() => self.respond(slot, response.build()),
             Some(slot) => slot.respond_lazily(response),
             None => debug_assert!(false, "a request gets exactly one response"),
@@ -62,12 +62,12 @@ impl Host for ActorHost {
             Action::Reply { to, response } => self.reply(to, response),
             Action::ChargeResponse { to, bytes } => self.charge_response(to, bytes),
             Action::Pull { pull } => {
-                if let Some(slot) = self.slots.remove(&pull.to) {
+                if let Some(slot) = self.reply_slots.remove(&pull.to) {
                     self.pull(pull, slot);
                 }
             }
             Action::Query { to, query } => {
-                if let Some(slot) = self.slots.remove(&to) {
+                if let Some(slot) = self.reply_slots.remove(&to) {
                     self.resources.readers.query(query, slot);
                 }
             }
@@ -122,7 +122,7 @@ impl Host for ActorHost {
 
 impl ActorHost {
     fn reply(&mut self, to: RequestId, response: Command) {
-        let slot = self.slots.remove(&to);
+        let slot = self.reply_slots.remove(&to);
         debug_assert!(slot.is_some(), "a request gets exactly one response");
         let Some(slot) = slot else { return };
         self.respond(slot, response);

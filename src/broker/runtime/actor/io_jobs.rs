@@ -64,7 +64,7 @@ impl ActorHost {
         then: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
     ) {
         let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
-        self.jobs.push_back(Box::new(move || {
+        self.unsubmitted_jobs.push_back(Box::new(move || {
             let mut guard = CompletionGuard::new(results);
             let result = write(&*disk);
             guard.send(Inbound::Event(then(result)));
@@ -74,7 +74,7 @@ impl ActorHost {
     /// Writes the broker's own properties file.
     pub(super) fn rewrite_config(&mut self, path: PathBuf, changes: Vec<Change>) {
         let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
-        self.jobs.push_back(Box::new(move || {
+        self.unsubmitted_jobs.push_back(Box::new(move || {
             let mut guard = CompletionGuard::new(results);
             let result = rewrite_file(&*disk, &path, &changes);
             let result = result.map_err(|error| format!("{}: {error}", path.display()));
@@ -85,9 +85,9 @@ impl ActorHost {
     /// Submits queued jobs to the pool. Jobs that the pool rejects stay queued until the actor has handled its next
     /// batch of inputs.
     pub(super) fn submit_jobs(&mut self) {
-        while let Some(job) = self.jobs.pop_front() {
+        while let Some(job) = self.unsubmitted_jobs.pop_front() {
             if let Err(refused) = self.resources.io_share.submit(job) {
-                self.jobs.push_front(refused.job);
+                self.unsubmitted_jobs.push_front(refused.job);
                 return;
             }
             self.jobs_in_flight += 1;
@@ -96,7 +96,7 @@ impl ActorHost {
 
     /// Wraps a store job for the pool. Commit log fsyncs, the only jobs that name a device, are grouped with those of
     /// other brokers on that device. `is_durable` is true if the shared fsync has already made this job's data durable.
-    pub(super) fn pool_job(&self, job: crate::store::Job) -> Job {
+    pub(super) fn wrap_store_job(&self, job: crate::store::Job) -> Job {
         let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
         if job.device().is_none() {
             return Box::new(move || {
@@ -104,9 +104,9 @@ impl ActorHost {
                 guard.send(Inbound::Job(job.run(&*disk)));
             });
         }
-        let (clock, stages) = (Arc::clone(&self.resources.env.clock), Arc::clone(&self.resources.stages));
+        let (clock, stages) = (Arc::clone(&self.resources.env.clock), Arc::clone(&self.resources.stage_metrics));
         let queued_at = clock.monotonic();
-        self.resources.device.job(Box::new(move |is_durable| {
+        self.resources.device.queue_sync(Box::new(move |is_durable| {
             let mut guard = CompletionGuard::new(results);
             let done = if is_durable { job.complete_as_synced() } else { job.run(&*disk) };
             stages.flush.record_duration(clock.monotonic().saturating_sub(queued_at));

@@ -23,7 +23,7 @@ use crate::protocol::command::Command;
 use crate::remoting::{ReplySlot, UnsentResponse};
 
 /// The maximum number of requests in a low-load turn when many connections are active.
-const REQUESTS_MAX: usize = 2;
+const MANY_CONNECTIONS_REQUESTS_MAX: usize = 2;
 /// The maximum number of requests in a low-load turn when few connections are active. It is higher because a few socket
 /// writes carry all responses.
 const FEW_CONNECTIONS_REQUESTS_MAX: usize = 32;
@@ -50,7 +50,8 @@ pub(super) struct LowLoadPath {
 impl LowLoadPath {
     /// Decides whether the new turn uses the low-load path.
     pub(super) fn begin_turn(&mut self, requests: usize, has_many_connections: bool) {
-        self.is_active = requests <= if has_many_connections { REQUESTS_MAX } else { FEW_CONNECTIONS_REQUESTS_MAX };
+        self.is_active =
+            requests <= if has_many_connections { MANY_CONNECTIONS_REQUESTS_MAX } else { FEW_CONNECTIONS_REQUESTS_MAX };
         self.responses_max = requests.max(1) + EXTRA_RESPONSES_MAX;
     }
 

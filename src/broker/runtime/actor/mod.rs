@@ -70,7 +70,7 @@ use dledger::{FollowedLeader, RAFT_EVENTS_MAX, is_write_completion};
 use fast_failure::WriteStalls;
 pub(super) use fast_failure::is_send;
 use low_load_path::LowLoadPath;
-use time_slice::{TURN_BYTES, TURN_REQUESTS, TimeSlice};
+use time_slice::{TURN_BYTES_MAX, TURN_REQUESTS_MAX, TimeSlice};
 
 /// The maximum number of results received for one turn.
 const RESULTS_MAX: usize = 512;
@@ -86,9 +86,9 @@ pub(crate) enum Inbound {
     Event(Event),
     /// A scan (a store read for POP or lite topics) has finished. `charges` count its bytes against the outbound limits
     /// of the receiving connections.
-    Charged { event: Event, charges: Vec<OutboundCharge> },
+    ScanFinished { event: Event, charges: Vec<OutboundCharge> },
     /// A scan was postponed because these connections have no outbound capacity.
-    Postponed { event: Event, congested: Vec<Connection> },
+    ScanPostponed { event: Event, congested: Vec<Connection> },
     /// A congested connection has outbound capacity again, or has closed.
     CongestionCleared { connection: ConnectionId, permit: Option<ReadPermit> },
     /// A pull found nothing. The reader returns the slot through which the response will be sent.
@@ -116,7 +116,7 @@ pub(crate) struct ActorResources {
     /// Events from the replication links.
     pub(crate) link_events: Receiver<LinkEvent>,
     /// Publishes the state of the commit log to the replication links.
-    pub(crate) log: watch::Sender<LogState>,
+    pub(crate) log_state: watch::Sender<LogState>,
     pub(crate) epoch_file: PathBuf,
     pub(super) slaves_file: PathBuf,
     pub(crate) results: Sender<Inbound>,
@@ -153,7 +153,7 @@ pub(crate) struct ActorResources {
     pub(crate) io_share: PoolShare,
     /// The device that holds the commit log.
     pub(crate) device: Arc<Device>,
-    pub(crate) stages: Arc<StageMetrics>,
+    pub(crate) stage_metrics: Arc<StageMetrics>,
 }
 
 /// The task that owns a broker's machine and performs its I/O.
@@ -167,28 +167,28 @@ pub(crate) struct Actor {
 /// The I/O side of the actor: the runtime, client connections, other brokers and files.
 struct ActorHost {
     resources: ActorResources,
-    slots: HashMap<RequestId, ReplySlot>,
+    reply_slots: HashMap<RequestId, ReplySlot>,
     connections: HashMap<ConnectionId, Connection>,
     backpressure: Backpressure,
-    next_request: u64,
+    next_request_id: u64,
     recent_connections: RecentConnections,
     write_stalls: WriteStalls,
     time_slice: TimeSlice,
     low_load: LowLoadPath,
     /// Jobs that the I/O pool has not accepted yet.
-    jobs: VecDeque<Job>,
+    unsubmitted_jobs: VecDeque<Job>,
     /// The number of store jobs and file writes that are queued or running on the I/O pool.
     jobs_in_flight: usize,
     /// The log state last published to the replication links.
     published_log_state: LogState,
     /// The catch-up status last published to the container.
     replication_status: Option<CatchUpStatus>,
-    followed: FollowedLeader,
+    followed_leader: FollowedLeader,
     /// Notified when this master has finished handing over.
     handover_waiter: Option<oneshot::Sender<()>>,
     /// Notified when topics and groups are on disk.
     metadata_save_waiter: Option<oneshot::Sender<()>>,
-    day: i64,
+    cached_local_day: i64,
     day_refreshed_at: Option<Moment>,
 }
 
@@ -203,26 +203,26 @@ struct InputBuffers {
 
 impl Actor {
     pub(crate) fn new(machine: Machine, resources: ActorResources) -> Actor {
-        let published = resources.log.borrow().clone();
+        let published = resources.log_state.borrow().clone();
         let replication_status = *resources.replication_status.borrow();
         let host = ActorHost {
             published_log_state: published,
             replication_status,
             time_slice: TimeSlice::default(),
             low_load: LowLoadPath::default(),
-            followed: FollowedLeader::default(),
+            followed_leader: FollowedLeader::default(),
             handover_waiter: None,
             metadata_save_waiter: None,
             resources,
-            slots: HashMap::new(),
+            reply_slots: HashMap::new(),
             connections: HashMap::new(),
             backpressure: Backpressure::default(),
-            next_request: 0,
+            next_request_id: 0,
             recent_connections: RecentConnections::default(),
             write_stalls: WriteStalls::default(),
-            jobs: VecDeque::new(),
+            unsubmitted_jobs: VecDeque::new(),
             jobs_in_flight: 0,
-            day: 0,
+            cached_local_day: 0,
             day_refreshed_at: None,
         };
         Actor { machine, inputs: Inputs::default(), completed_pulls: Vec::new(), host }
@@ -232,7 +232,7 @@ impl Actor {
     pub(crate) async fn run(mut self) -> Exit {
         let mut buffers = InputBuffers::default();
         self.on_members_updated();
-        self.turn();
+        self.run_turn();
         // The timer is reused across turns, because resetting it costs more than a spurious wake-up.
         let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         // These futures are reused too, to avoid registering with the watch channels in every turn.
@@ -259,7 +259,7 @@ impl Actor {
                 },
                 _ = resources.raft_events.recv_many(raft_events, RAFT_EVENTS_MAX) => {}
                 _ = resources.inbound.recv_many(results, RESULTS_MAX) => {}
-                1.. = resources.mailbox.recv_many(requests, TURN_REQUESTS) => {}
+                1.. = resources.mailbox.recv_many(requests, TURN_REQUESTS_MAX) => {}
                 _ = resources.link_events.recv_many(incoming, LINK_EVENTS_MAX) => {}
                 seen = &mut members => {
                     members.set(changed(seen));
@@ -278,8 +278,8 @@ impl Actor {
                 let_others_run().await;
             }
             self.sweep_closed_connections();
-            self.drain(&mut buffers);
-            self.finish_requests().await;
+            self.process_batch(&mut buffers);
+            self.handle_leftover_requests().await;
             if let Some(reason) = self.machine.take_failure() {
                 return self.fail(reason).await;
             }
@@ -293,15 +293,15 @@ impl Actor {
 
     /// Receives the other waiting inputs and handles them in one turn, or in several if the requests exceed
     /// `TURN_BYTES_MAX`.
-    fn drain(&mut self, buffers: &mut InputBuffers) {
+    fn process_batch(&mut self, buffers: &mut InputBuffers) {
         let InputBuffers { requests, results, link_events: incoming, raft_events } = buffers;
         let resources = &mut self.host.resources;
-        fill(requests, TURN_REQUESTS, || resources.mailbox.try_recv().ok());
+        fill(requests, TURN_REQUESTS_MAX, || resources.mailbox.try_recv().ok());
         fill(results, RESULTS_MAX, || resources.inbound.try_recv().ok());
         fill(incoming, LINK_EVENTS_MAX, || resources.link_events.try_recv().ok());
         fill(raft_events, RAFT_EVENTS_MAX, || resources.raft_events.try_recv().ok());
         let dequeued_at = resources.env.clock.monotonic();
-        resources.stages.on_turn_started(dequeued_at);
+        resources.stage_metrics.on_turn_started(dequeued_at);
         resources.readers.take_completed_pulls(&mut self.completed_pulls);
         raft_events.drain(..).for_each(|event| self.inputs.push(Input::Event(Event::Raft(event))));
         self.completed_pulls.drain(..).for_each(|pulled| self.inputs.push(Input::Event(Event::PullCompleted(pulled))));
@@ -316,21 +316,21 @@ impl Actor {
         let send_wait = self.machine.core.turn.config.requests.send_wait;
         let mut bytes = 0;
         for mailbox_request in requests.drain(..) {
-            if bytes >= TURN_BYTES && !self.inputs.must_yield() {
-                self.turn();
+            if bytes >= TURN_BYTES_MAX && !self.inputs.must_yield() {
+                self.run_turn();
                 bytes = 0;
             }
             bytes += mailbox_request.request.reply.request_bytes();
             if let Some(received_at) = mailbox_request.request.reply.entered() {
-                self.host.resources.stages.queue.record_duration(dequeued_at.saturating_sub(received_at));
+                self.host.resources.stage_metrics.queue.record_duration(dequeued_at.saturating_sub(received_at));
             }
             self.host.accept_request(mailbox_request, send_wait, &mut self.inputs);
         }
         let is_idle = count == 0 && self.inputs.is_empty();
-        self.turn();
-        let ActorResources { stages, env, .. } = &self.host.resources;
+        self.run_turn();
+        let ActorResources { stage_metrics: stages, env, .. } = &self.host.resources;
         if count > 0 {
-            stages.requests.record_size(count);
+            stages.requests_per_turn.record_size(count);
         }
         if !is_idle {
             stages.turn.record_duration(env.clock.monotonic().saturating_sub(dequeued_at));
@@ -339,17 +339,17 @@ impl Actor {
 
     /// Handles the requests that a turn left over because it used up its budget for parsing filter expressions. Other
     /// tasks run before each further turn.
-    async fn finish_requests(&mut self) {
+    async fn handle_leftover_requests(&mut self) {
         while self.inputs.must_yield() {
             let_others_run().await;
-            self.turn();
+            self.run_turn();
         }
     }
 
     /// Runs one turn of the machine, submits its jobs and publishes the resulting status.
-    fn turn(&mut self) {
+    fn run_turn(&mut self) {
         let now = self.host.now();
-        let day = self.host.day(now);
+        let day = self.host.cached_local_day(now);
         self.machine.turn(now, day, &mut self.inputs, &mut self.host);
         self.host.submit_jobs();
         self.host.publish_log_state(&self.machine);
@@ -374,7 +374,7 @@ impl Actor {
                 let (snapshot, cursor) = self.machine.core.begin_snapshot(self.host.now());
                 let (pairs, readers) =
                     (topic_group_count(&self.machine.core.consumption), self.host.resources.readers.clone());
-                let _gone = response.send(SnapshotStart { snapshot, cursor, pairs, readers });
+                let _gone = response.send(SnapshotStart { snapshot, cursor, pair_count: pairs, readers });
             }
             Control::NextMetricsChunk(cursor, response) => drop(response.send(self.machine.core.next_chunk(cursor))),
             Control::ConnectionClosed(connection) => self.on_connections_closed(&[connection.id()]),
@@ -424,12 +424,12 @@ impl ActorHost {
         if let Some(refusal) = self.fast_failure_response(&request, send_wait) {
             return request.reply.respond(refusal);
         }
-        let id = RequestId(self.next_request);
-        self.next_request += 1;
+        let id = RequestId(self.next_request_id);
+        self.next_request_id += 1;
         self.recent_connections.record_request(request.connection.id());
         let client = core::Client { connection: request.connection.id(), remote: request.connection.remote() };
-        let closed_connection = self.register_or_report_closed(request.connection);
-        self.slots.insert(id, request.reply);
+        let closed_connection = self.register_or_return_closed(request.connection);
+        self.reply_slots.insert(id, request.reply);
         inputs.push_prepared(Event::Request { id, client, command: request.command }, fast_path);
         if let Some(connection) = closed_connection {
             inputs.push(Input::Event(Event::ConnectionClosed(connection)));
@@ -448,12 +448,12 @@ impl ActorHost {
                 self.jobs_in_flight -= usize::from(is_write_completion(&event));
                 Some(Input::Event(event))
             }
-            Inbound::Charged { event, charges } => {
+            Inbound::ScanFinished { event, charges } => {
                 self.backpressure.keep_for_turn(charges);
                 Some(Input::Event(event))
             }
-            Inbound::Postponed { event, congested } => {
-                self.await_capacity(congested);
+            Inbound::ScanPostponed { event, congested } => {
+                self.notify_when_capacity_frees(congested);
                 Some(Input::Event(event))
             }
             Inbound::CongestionCleared { connection, permit } => {
@@ -467,7 +467,7 @@ impl ActorHost {
             }
             Inbound::PullEmpty { pull, read, mut slot } => {
                 slot.suspend();
-                self.slots.insert(pull.to, slot);
+                self.reply_slots.insert(pull.to, slot);
                 Some(Input::Event(Event::PullEmpty { pull, read }))
             }
             Inbound::Job(done) => {
@@ -485,11 +485,11 @@ impl ActorHost {
         }
     }
 
-    fn day(&mut self, now: Now) -> i64 {
+    fn cached_local_day(&mut self, now: Now) -> i64 {
         if self.day_refreshed_at.is_none_or(|known| now.steady.since(known) >= DAY_REFRESH_MILLIS) {
             self.day_refreshed_at = Some(now.steady);
-            self.day = crate::env::local_day(now.wall.0);
+            self.cached_local_day = crate::env::local_day(now.wall.0);
         }
-        self.day
+        self.cached_local_day
     }
 }

@@ -47,7 +47,7 @@ impl ActorHost {
         let state = machine.log_state();
         if state != self.published_log_state {
             self.published_log_state = state.clone();
-            self.resources.log.send_replace(state);
+            self.resources.log_state.send_replace(state);
         }
     }
 }

@@ -22,26 +22,27 @@ impl Actor {
         while let Ok(request) = self.host.resources.mailbox.try_recv() {
             buffers.requests.push(request);
         }
-        self.drain(&mut buffers);
-        self.finish_requests().await;
+        self.process_batch(&mut buffers);
+        self.handle_leftover_requests().await;
         self.inputs.push(Input::Event(Event::Stopping));
-        self.turn();
+        self.run_turn();
         self.machine.store.drain();
         loop {
-            self.turn();
-            if self.host.jobs_in_flight == 0 && self.host.jobs.is_empty() && self.machine.store.is_drained() {
+            self.run_turn();
+            if self.host.jobs_in_flight == 0 && self.host.unsubmitted_jobs.is_empty() && self.machine.store.is_drained()
+            {
                 break;
             }
             if let Some(result) = self.host.resources.inbound.recv().await {
                 buffers.results.push(result);
-                self.drain(&mut buffers);
+                self.process_batch(&mut buffers);
             }
         }
-        self.finish().await
+        self.save_and_flush().await
     }
 
     /// Writes the metadata files and then flushes the whole store. One failed write does not prevent the others.
-    async fn finish(&mut self) -> Exit {
+    async fn save_and_flush(&mut self) -> Exit {
         let now = self.host.now();
         let files = self.machine.core.files_for_shutdown();
         let final_job = self.machine.store.stopping(now);

@@ -6,11 +6,11 @@
 
 /// The maximum number of requests in one turn. At 4 microseconds each they take half a millisecond, and they are still
 /// enough to amortize a commit log write. A limit of 512 produced turns of 7 ms.
-pub(super) const TURN_REQUESTS: usize = 128;
+pub(super) const TURN_REQUESTS_MAX: usize = 128;
 
 /// The total request size at which a batch is split into a further turn. A turn's records are then still in the CPU
 /// cache when the kernel copies them.
-pub(super) const TURN_BYTES: usize = 256 << 10;
+pub(super) const TURN_BYTES_MAX: usize = 256 << 10;
 
 /// Counts the requests that the actor has handled since it last yielded.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl TimeSlice {
 
     /// Returns whether the actor must yield before the next batch.
     pub(super) fn is_exhausted(&self) -> bool {
-        self.requests >= TURN_REQUESTS
+        self.requests >= TURN_REQUESTS_MAX
     }
 
     /// Starts a new slice after the actor has yielded.
@@ -51,8 +51,8 @@ mod tests {
 
     #[test]
     fn small_batches_do_not_extend_the_time_slice() {
-        check(TURN_REQUESTS, 1);
+        check(TURN_REQUESTS_MAX, 1);
         check(16, 8);
-        check(1, TURN_REQUESTS);
+        check(1, TURN_REQUESTS_MAX);
     }
 }

@@ -14,9 +14,9 @@ use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::store::{ReadError, ReadMode, View, timers};
 
 /// One search reads at most this many of the newest timers. A message whose copy is older is copied again.
-const TIMERS_MAX: usize = 4_096;
+const SEARCHED_TIMERS_MAX: usize = 4_096;
 /// One search ends after this many bytes.
-const BYTES_MAX: usize = 64 << 20;
+const SEARCHED_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the commit log offsets of a delay level's messages that already have a flushed timer copy. The search covers
 /// messages from offset `first` on.
@@ -31,12 +31,12 @@ pub fn find_copied_originals(
 ) -> Result<BTreeSet<PhysicalOffset>, ReadError> {
     let (range, flushed) = (view.queue_range(WHEEL_TIMER, QueueId(0)), view.flushed());
     let (mut originals, mut bytes_read) = (BTreeSet::new(), 0);
-    for offset in (range.min.0..range.max.0).rev().take(TIMERS_MAX) {
-        let Some(unit) = view.queue_unit(WHEEL_TIMER, QueueId(0), QueueOffset(offset), read_mode)? else { continue };
-        if unit.physical < first || bytes_read > BYTES_MAX {
+    for offset in (range.min.0..range.max.0).rev().take(SEARCHED_TIMERS_MAX) {
+        let Some(entry) = view.queue_unit(WHEEL_TIMER, QueueId(0), QueueOffset(offset), read_mode)? else { continue };
+        if entry.physical < first || bytes_read > SEARCHED_BYTES_MAX {
             break;
         }
-        let Some(bytes) = view.record_at(unit.physical, read_mode)? else { continue };
+        let Some(bytes) = view.record_at(entry.physical, read_mode)? else { continue };
         bytes_read += bytes.len();
         let Ok(timer) = RecordView::parse(&bytes, BodyCrc::Trust) else { continue };
         let original = timers::timer_backlink(timer.prepared_transaction_offset);
@@ -50,7 +50,7 @@ pub fn find_copied_originals(
         if original < first && !is_timer(view, original, read_mode)? {
             break;
         }
-        if unit.physical + i64::from(unit.size) <= flushed {
+        if entry.physical + i64::from(entry.size) <= flushed {
             originals.insert(original);
         }
     }

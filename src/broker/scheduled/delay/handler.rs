@@ -58,7 +58,7 @@ impl Core {
             record_missing(&mut self.schedule, &self.ha, &self.turn, level, from);
         }
         let mut delivering = Vec::new();
-        let mut wait = None;
+        let mut next_read_at = None;
         for entry in entries {
             if entry.is_copied_forward == Some(true) && self.turn.config.timers.enabled && !self.turn.is_slave() {
                 next = entry.offset + 1;
@@ -72,13 +72,13 @@ impl Core {
                 None | Some(Err(UndeliveredReason::TopicDeletionPending | UndeliveredReason::Unreadable)),
             ) = (due, &timer)
             {
-                wait = Some(due);
+                next_read_at = Some(due);
                 break;
             }
             // Retention selected the message's file after this read began. Read again, to check whether the message was
             // already copied forward.
             if matches!(timer, Some(Ok(_))) && entry.is_copied_forward.is_none() {
-                wait = Some(self.turn.time);
+                next_read_at = Some(self.turn.time);
                 break;
             }
             if !self.ha.may_start_deliveries(&self.turn) {
@@ -86,7 +86,7 @@ impl Core {
             }
             let due = entry.record.as_ref().map(|record| due_message(&self.metadata, &self.turn, record));
             if matches!(due, Some(Err(UndeliveredReason::TopicDeletionPending))) {
-                wait = Some(self.turn.time.plus(RETRY_MILLIS));
+                next_read_at = Some(self.turn.time.plus(RETRY_MILLIS));
                 break;
             }
             next = entry.offset + 1;
@@ -104,7 +104,7 @@ impl Core {
                 continue;
             };
             delivering.push(entry.offset);
-            actions.push(deliver(
+            actions.push(delivery_action(
                 &self.metadata,
                 &self.turn,
                 level,
@@ -112,7 +112,7 @@ impl Core {
                 timer.and_then(Result::ok).unwrap_or(message),
             ));
         }
-        self.schedule.delays.on_read_done(level, next, &delivering, wait);
+        self.schedule.delays.on_read_done(level, next, &delivering, next_read_at);
     }
 }
 
@@ -120,7 +120,7 @@ impl Leadership {
     /// Returns whether another broker may have messages that this one lacks: the master of an acting slave, or the
     /// DLedger member that is to take over as leader.
     pub(crate) fn others_may_have_more(&self, turn: &Turn) -> bool {
-        turn.is_slave() || self.dledger_member().is_some_and(Member::peers_may_have_missing_messages)
+        turn.is_slave() || self.dledger_member().is_some_and(Member::lacks_messages_that_peers_may_have)
     }
 }
 
@@ -171,18 +171,24 @@ fn to_replacement_timer(
 }
 
 /// Returns the action that delivers a message: a master appends it, and an acting slave forwards it to another master.
-fn deliver(catalogue: &Catalogue, turn: &Turn, level: usize, offset: QueueOffset, mut message: NewMessage) -> Action {
+fn delivery_action(
+    catalogue: &Catalogue,
+    turn: &Turn,
+    level: usize,
+    offset: QueueOffset,
+    mut message: NewMessage,
+) -> Action {
     property_limit::shrink_to_limit(&mut message);
     if turn.is_slave() {
         let then = AfterEscape::Delayed { level, offset };
-        return escape(catalogue, message, then);
+        return escape_action(catalogue, message, then);
     }
     let then = AfterAppend::Delayed { level, offset, topic: Arc::clone(&message.topic) };
     Action::Append { messages: Append { messages: smallvec::smallvec![message] }, then }
 }
 
 /// Returns the action that forwards a message to another master for storage, which RocketMQ calls an escape.
-pub(crate) fn escape(catalogue: &Catalogue, message: NewMessage, then: AfterEscape) -> Action {
+pub(crate) fn escape_action(catalogue: &Catalogue, message: NewMessage, then: AfterEscape) -> Action {
     let queues = catalogue.topics.get(&message.topic).map_or(1, |(_, config)| config.write_queue_nums);
     Action::Escape { message: Box::new(message), queues, then }
 }

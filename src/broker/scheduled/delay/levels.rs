@@ -43,7 +43,7 @@ struct ClockSample {
     /// The offset of the first message that the sample applies to.
     first_offset: QueueOffset,
     /// How far the wall clock that timestamped the messages was ahead of the local steady clock.
-    wall_offset_millis: i64,
+    wall_ahead_millis: i64,
     /// When the first of the messages arrived.
     sampled_at: Moment,
 }
@@ -57,7 +57,7 @@ struct Level {
     /// The offset of the first message whose delivery has not started.
     next: QueueOffset,
     /// The queue's max offset, cached because it is needed after every batch of events.
-    end: QueueOffset,
+    max_offset: QueueOffset,
     /// The first message whose copy may be lost in a crash.
     durable: QueueOffset,
     /// The first message that is missing locally and that another replica may have.
@@ -71,7 +71,7 @@ struct Level {
     clock_samples: VecDeque<ClockSample>,
     /// Whether a read of the level's queue is in progress.
     is_reading: bool,
-    delivering: usize,
+    deliveries_in_flight: usize,
     first_failed: Option<QueueOffset>,
 }
 
@@ -80,24 +80,24 @@ impl Level {
         let ahead = now.wall.0.saturating_sub(now.steady.0);
         let clocks = VecDeque::from([ClockSample {
             first_offset: QueueOffset(0),
-            wall_offset_millis: ahead,
+            wall_ahead_millis: ahead,
             sampled_at: now.steady,
         }]);
         Level { delay_millis, clock_samples: clocks, ..Level::default() }
     }
 
     fn is_idle(&self) -> bool {
-        !self.is_reading && self.delivering == 0
+        !self.is_reading && self.deliveries_in_flight == 0
     }
 
     /// Returns whether the level is idle and has undelivered messages.
     fn has_waiting_messages(&self) -> bool {
-        self.is_idle() && self.next < self.end
+        self.is_idle() && self.next < self.max_offset
     }
 
     /// Converts a message's stored wall-clock due time to a due time on both the wall clock and the steady clock.
     fn due_on_both_clocks(&self, offset: QueueOffset, due: Millis) -> Now {
-        let to_steady = |sample: &ClockSample| Moment(due.0.saturating_sub(sample.wall_offset_millis));
+        let to_steady = |sample: &ClockSample| Moment(due.0.saturating_sub(sample.wall_ahead_millis));
         let from_sample = self.clock_samples.iter().rfind(|sample| sample.first_offset <= offset).map(to_steady);
         // A message older than the first sample has been waiting at least since that sample was taken.
         let fallback =
@@ -121,12 +121,16 @@ impl Level {
             self.clock_samples.pop_back();
         }
         let is_known = |last: &ClockSample| {
-            last.first_offset <= offset && (wall_offset_millis - last.wall_offset_millis).abs() < CLOCK_STEP_MILLIS
+            last.first_offset <= offset && (wall_offset_millis - last.wall_ahead_millis).abs() < CLOCK_STEP_MILLIS
         };
         if self.clock_samples.back().is_some_and(is_known) {
             return;
         }
-        self.clock_samples.push_back(ClockSample { first_offset: offset, wall_offset_millis, sampled_at: now.steady });
+        self.clock_samples.push_back(ClockSample {
+            first_offset: offset,
+            wall_ahead_millis: wall_offset_millis,
+            sampled_at: now.steady,
+        });
         while self.clock_samples.len() > CLOCK_SAMPLES_MAX
             || self.clock_samples.get(1).is_some_and(|next| next.first_offset <= self.durable)
         {
@@ -141,9 +145,9 @@ impl Level {
 
     /// Counts one delivery as finished. After the last one, the level returns to the first failed delivery, if any.
     fn finish_delivery(&mut self, now: Now) {
-        assert!(self.delivering > 0, "a delivery ends once");
-        self.delivering -= 1;
-        if self.delivering == 0
+        assert!(self.deliveries_in_flight > 0, "a delivery ends once");
+        self.deliveries_in_flight -= 1;
+        if self.deliveries_in_flight == 0
             && let Some(first) = self.first_failed.take()
         {
             self.next = first;
@@ -175,7 +179,7 @@ pub struct Delays {
     changes: ChangeCounter,
     /// The commit log offset below which retention was about to delete files, as of the last
     /// [`Delays::wake_for_retention`].
-    expiring: Option<PhysicalOffset>,
+    expiring_before: Option<PhysicalOffset>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -233,7 +237,7 @@ impl Delays {
             level.next = QueueOffset(stored).clamp(min, max.max(min));
             // Messages that expired locally do not count as delivered, because another broker may have them.
             level.durable = QueueOffset(stored).min(level.next);
-            level.end = max;
+            level.max_offset = max;
             level.clock_samples.iter_mut().for_each(|clocks| clocks.first_offset = max);
         }
         Ok(())
@@ -282,7 +286,7 @@ impl Delays {
             level.durable = level.durable.min(level.next);
             let expired = level.pending_deliveries.is_empty() && level.durable < level.next;
             level.first_missing = expired.then_some(level.durable).or(level.first_missing).filter(|_| is_acting);
-            level.end = max;
+            level.max_offset = max;
             level.due = now;
         }
     }
@@ -365,13 +369,13 @@ impl Delays {
     /// Makes all waiting levels read again when retention selects another file for deletion, since that file may hold
     /// their messages.
     pub fn wake_for_retention(&mut self, now: Now, expiring: Option<PhysicalOffset>) {
-        if std::mem::replace(&mut self.expiring, expiring) != expiring && expiring.is_some() {
+        if std::mem::replace(&mut self.expiring_before, expiring) != expiring && expiring.is_some() {
             self.levels.iter_mut().filter(|level| level.has_waiting_messages()).for_each(|level| level.due = now);
         }
     }
 
     /// Returns the levels that must read their queue now, as (level, first offset), and marks them as reading.
-    pub fn poll(&mut self, now: Now) -> Vec<(usize, QueueOffset)> {
+    pub fn start_due_reads(&mut self, now: Now) -> Vec<(usize, QueueOffset)> {
         let mut reads = Vec::new();
         for (index, level) in self.levels.iter_mut().enumerate() {
             if level.has_waiting_messages() && is_due(level.due, now) {
@@ -387,7 +391,7 @@ impl Delays {
         self.ensure_levels(now, level_of(queue));
         let Some(level) = self.level_mut(level_of(queue)) else { return };
         level.sample_clocks(now, offset, due);
-        level.end = level.end.max(offset + 1);
+        level.max_offset = level.max_offset.max(offset + 1);
         if level.is_idle() && offset == level.next {
             level.due = level.due_on_both_clocks(offset, due);
         }
@@ -418,10 +422,10 @@ impl Delays {
         assert!(level.is_reading, "a read of a level ends once");
         level.is_reading = false;
         level.next = next;
-        level.delivering += delivering.len();
+        level.deliveries_in_flight += delivering.len();
         level.pending_deliveries.extend(delivering.iter().map(|offset| (*offset, None)));
         level.due = due.unwrap_or_default();
-        if level.delivering == 0 && level.pending_deliveries.is_empty() && level.durable < next {
+        if level.deliveries_in_flight == 0 && level.pending_deliveries.is_empty() && level.durable < next {
             // Entries without a readable record were skipped, so there is no flush to wait for.
             level.advance_durable(next);
             self.changes.record_change();
@@ -520,8 +524,8 @@ mod tests {
     #[test]
     fn saved_offset_advances_only_after_flush() {
         let mut delays = delays(r#"{"offsetTable":{}}"#);
-        assert_eq!(delays.poll(at(0)), [(1, QueueOffset(0)), (2, QueueOffset(0))]);
-        assert_eq!(delays.poll(at(0)), []);
+        assert_eq!(delays.start_due_reads(at(0)), [(1, QueueOffset(0)), (2, QueueOffset(0))]);
+        assert_eq!(delays.start_due_reads(at(0)), []);
         delays.on_read_done(1, QueueOffset(2), &[0, 1].map(QueueOffset), Some(at(900)));
         delays.on_delivered(at(50), 1, QueueOffset(0), PhysicalOffset(100));
         delays.on_delivered(at(50), 1, QueueOffset(1), PhysicalOffset(200));
@@ -536,21 +540,21 @@ mod tests {
     #[test]
     fn failed_delivery_is_retried() {
         let mut delays = delays(r#"{"offsetTable":{}}"#);
-        delays.poll(at(0));
+        delays.start_due_reads(at(0));
         delays.on_read_done(1, QueueOffset(3), &[0, 1, 2].map(QueueOffset), None);
         delays.on_delivered(at(50), 1, QueueOffset(0), PhysicalOffset(100));
         delays.on_delivery_failed(at(50), 1, QueueOffset(1));
         delays.on_delivery_failed(at(50), 1, QueueOffset(2));
         delays.on_read_done(2, QueueOffset(0), &[], Some(at(9_000)));
         assert_eq!(delays.next_deadline(), Some(Moment(1_050)));
-        assert_eq!(delays.poll(at(1_050)), [(1, QueueOffset(1))]);
+        assert_eq!(delays.start_due_reads(at(1_050)), [(1, QueueOffset(1))]);
     }
 
     #[test]
     fn escapes_may_complete_in_any_order() {
         let check = |ended: &[(i64, bool)], expected: &[i64]| {
             let mut delays = delays(r#"{"offsetTable":{}}"#);
-            delays.poll(at(0));
+            delays.start_due_reads(at(0));
             delays.on_read_done(1, QueueOffset(3), &[0, 1, 2].map(QueueOffset), None);
             let end = |(offset, is_stored): &(i64, bool)| {
                 let offset = QueueOffset(*offset);
@@ -610,7 +614,7 @@ mod tests {
                 |queue: QueueId| if queue.0 == 0 { (QueueOffset(3), QueueOffset(9)) } else { Default::default() };
             delays.load(at(0), Some(br#"{"offsetTable":{1:1}}"#), range).unwrap();
             delays.resume(at(0), is_acting, range);
-            assert_eq!(delays.poll(at(0)), [(1, QueueOffset(3))]);
+            assert_eq!(delays.start_due_reads(at(0)), [(1, QueueOffset(3))]);
             delays.on_read_done(1, QueueOffset(4), &[QueueOffset(3)], None);
             delays.on_escaped(at(0), 1, QueueOffset(3));
             assert_eq!((durable(&delays), delays.progress().next()), (vec![expected], Some((1, QueueOffset(4)))));
@@ -624,7 +628,7 @@ mod tests {
         let mut delays = delays(r#"{"offsetTable":{"1":3}}"#);
         delays.on_arrival(at(0), QueueId(0), QueueOffset(3), Millis(1_000));
         delays.on_arrival(at(0), QueueId(0), QueueOffset(4), Millis(1_500));
-        assert_eq!(delays.poll(at(0)), [(2, QueueOffset(0))]);
+        assert_eq!(delays.start_due_reads(at(0)), [(2, QueueOffset(0))]);
         assert_eq!(delays.next_deadline(), Some(Moment(1_000)));
     }
 
@@ -644,7 +648,7 @@ mod tests {
             delays.on_arrival(time_at(1_000), QueueId(1), QueueOffset(4), time_at(6_000).wall);
             let (mut delivered_at, mut next) = ([0; 2], 0);
             for steady in (1_000..20_000).step_by(100) {
-                if delays.poll(time_at(steady)).is_empty() {
+                if delays.start_due_reads(time_at(steady)).is_empty() {
                     continue;
                 }
                 let dues = [Millis(20_005_000), time_at(6_000).wall];
@@ -673,11 +677,14 @@ mod tests {
         let mut delays = Delays::new(at(0), &[1_000]);
         let range = |queue: QueueId| (QueueOffset(0), QueueOffset(i64::from(queue.0 == 4)));
         delays.load(at(0), Some(br#"{"offsetTable":{"1":0}}"#), range).unwrap();
-        assert_eq!((delays.level_count(), delays.poll(at(0))), (1, vec![(5, QueueOffset(0))]));
+        assert_eq!((delays.level_count(), delays.start_due_reads(at(0))), (1, vec![(5, QueueOffset(0))]));
         assert_eq!(delays.due(at(0), 5, QueueOffset(0), Millis(9_000)), Due::At(at(9_000)));
         delays.on_read_done(5, QueueOffset(0), &[], Some(at(9_000)));
         // A slave receives messages of an unknown level if its master has more levels.
         delays.on_arrival(at(10), QueueId(7), QueueOffset(0), Millis(500));
-        assert_eq!((delays.poll(at(499)), delays.poll(at(500))), (vec![], vec![(8, QueueOffset(0))]));
+        assert_eq!(
+            (delays.start_due_reads(at(499)), delays.start_due_reads(at(500))),
+            (vec![], vec![(8, QueueOffset(0))])
+        );
     }
 }

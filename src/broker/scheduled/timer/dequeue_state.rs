@@ -33,7 +33,7 @@ pub struct TimerDelivery {
     successor_wait_start: Option<Moment>,
     /// The progress to report once the current batch has been forwarded. `unsent` holds its messages that still have to
     /// be sent, and `escapes_in_flight` counts those awaiting a response.
-    escaping: Option<TimerProgress>,
+    progress_after_escape: Option<TimerProgress>,
     unsent: Vec<NewMessage>,
     escapes_in_flight: usize,
     pending_progress: Vec<ExternalProgress>,
@@ -47,13 +47,14 @@ pub struct TimerDelivery {
 impl TimerDelivery {
     /// Switches to `mode`, and returns it if the next batch may start now. `turn` is the handlers' shared context,
     /// which provides the view of the store.
-    pub fn ready_mode(&mut self, turn: &Turn, mode: Option<Delivery>) -> Option<Delivery> {
+    pub fn set_mode_and_check_ready(&mut self, turn: &Turn, mode: Option<Delivery>) -> Option<Delivery> {
         let end = turn.view.log_range().1;
         if mode != self.mode {
-            (self.mode, self.awaited_dispatch, self.escaping, self.unsent) = (mode, end, None, Vec::new());
+            (self.mode, self.awaited_dispatch, self.progress_after_escape, self.unsent) = (mode, end, None, Vec::new());
             self.recalls = RecentRecalls::default();
         }
-        let is_idle = self.paused_until.is_none() && self.escaping.is_none() && self.escapes_in_flight == 0;
+        let is_idle =
+            self.paused_until.is_none() && self.progress_after_escape.is_none() && self.escapes_in_flight == 0;
         mode.filter(|_| is_idle && turn.view.dispatched() >= self.awaited_dispatch.min(end))
     }
 
@@ -70,7 +71,7 @@ impl TimerDelivery {
     /// Returns whether a leader that may be missing timers should still hold back its remaining timers, and pauses
     /// delivery if so. Delivering them would write a progress record that marks the missing timers as delivered on
     /// every member.
-    pub fn waits_for_successor(&mut self, now: Moment) -> bool {
+    pub fn pause_for_successor(&mut self, now: Moment) -> bool {
         let waits = now.since(*self.successor_wait_start.get_or_insert(now)) < SUCCESSOR_WAIT_MILLIS;
         if waits {
             self.pause(now);
@@ -80,8 +81,8 @@ impl TimerDelivery {
 
     /// Starts forwarding a batch to other masters.
     pub fn begin_escape(&mut self, messages: Vec<NewMessage>, progress: TimerProgress) {
-        (self.unsent, self.escaping) = (messages, Some(progress));
-        self.finish_escape();
+        (self.unsent, self.progress_after_escape) = (messages, Some(progress));
+        self.finish_escape_if_complete();
     }
 
     /// Returns the messages to forward now, or none while delivery is paused. The caller must call
@@ -98,16 +99,16 @@ impl TimerDelivery {
     /// Records the result of forwarding a message. A message that was not stored is retried after a pause.
     pub fn on_escaped(&mut self, now: Moment, message: NewMessage, is_stored: bool) {
         self.escapes_in_flight -= 1;
-        if !is_stored && self.escaping.is_some() {
+        if !is_stored && self.progress_after_escape.is_some() {
             self.unsent.push(message);
             self.pause(now);
         }
-        self.finish_escape();
+        self.finish_escape_if_complete();
     }
 
-    fn finish_escape(&mut self) {
+    fn finish_escape_if_complete(&mut self) {
         if self.escapes_in_flight == 0 && self.unsent.is_empty() {
-            self.pending_progress.extend(self.escaping.take().map(ExternalProgress::from));
+            self.pending_progress.extend(self.progress_after_escape.take().map(ExternalProgress::from));
         }
     }
 
@@ -118,7 +119,7 @@ impl TimerDelivery {
     }
 
     /// Queues another broker's delivery progress for the timer wheel.
-    pub fn report_progress(&mut self, progress: ExternalProgress) {
+    pub fn queue_external_progress(&mut self, progress: ExternalProgress) {
         self.pending_progress.push(progress);
     }
 

@@ -42,7 +42,7 @@ pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<
     }
     let slot = timer::slot_of(time, options.precision_millis);
     if timer_properties.recalls.is_none()
-        && turn.view.timer_metrics().is_some_and(|wheel| wheel.congested.binary_search(&slot).is_ok())
+        && turn.view.timer_metrics().is_some_and(|wheel| wheel.congested_slots.binary_search(&slot).is_ok())
     {
         return Err(Error::TimerCongested { max: options.slot_max });
     }

@@ -17,7 +17,7 @@ use crate::protocol::properties::{Directives, key};
 use crate::store::{Appended, NewMessage};
 
 /// Returns whether a batch message with these properties can be stored unchanged.
-pub(super) fn is_plain(properties: &[u8]) -> bool {
+pub(super) fn can_store_unchanged(properties: &[u8]) -> bool {
     let text = String::from_utf8_lossy(properties);
     let directives = Directives::parse(&text);
     !(is_deferred(&directives) || directives.has_broker_properties || text.contains(key::LITE_TOPIC))
@@ -34,14 +34,14 @@ pub(crate) fn is_deferred(directives: &Directives<'_>) -> bool {
 /// # Errors
 /// Fails if the message's delay or lite topic is invalid, or if it begins a transaction, because a batch response has
 /// no fields for one.
-pub(crate) fn route(
+pub(crate) fn prepare_for_store(
     schedule: &Schedule,
     turn: &Turn,
     header: &SendRequest<'_>,
     config: &TopicConfig,
     message: &mut NewMessage,
 ) -> Result<(), Error> {
-    if is_plain(&message.properties) {
+    if can_store_unchanged(&message.properties) {
         return Ok(());
     }
     let client_properties = String::from_utf8_lossy(&message.properties);
@@ -60,9 +60,15 @@ pub(crate) fn route(
 
 /// Records each message of a batch in the stats of the topic that stores it. A delayed message is counted for `sent_to`
 /// only on delivery.
-pub(crate) fn record_stats(stats: &mut Stats, turn: &Turn, sent_to: &str, topics: &[Arc<str>], appended: &Appended) {
+pub(crate) fn record_stats(
+    stats: &mut Stats,
+    turn: &Turn,
+    sent_to: &str,
+    stored_topics: &[Arc<str>],
+    appended: &Appended,
+) {
     let ends = appended.physical.iter().skip(1).chain([&appended.end]);
-    for (topic, (start, end)) in topics.iter().zip(appended.physical.iter().zip(ends)) {
+    for (topic, (start, end)) in stored_topics.iter().zip(appended.physical.iter().zip(ends)) {
         let kind = if **topic == *sent_to { MessageKind::Normal } else { MessageKind::Delay };
         stats.put(turn.time.steady, topic, Some(kind), 1, (*end - *start).unsigned_abs());
     }

@@ -25,7 +25,7 @@ use crate::broker::metrics::stats::MessageKind;
 use crate::broker::requests::check_requirements;
 use crate::broker::responses::waiters::Durability;
 use crate::broker::send::handler;
-use crate::broker::send::result::{AppendPosition, SendReceipt};
+use crate::broker::send::result::{AppendResponseFields, SendResponseDraft};
 use crate::broker::send::unique_ids::UniqueIds;
 use crate::protocol::batch;
 use crate::protocol::body::topic::TopicConfig;
@@ -54,9 +54,9 @@ pub struct FastPathSend {
     waits_for_store: bool,
     is_batch: bool,
     messages: PreparedMessages,
-    receipt: SendReceipt,
+    response_draft: SendResponseDraft,
     /// Filled in after the append.
-    append_position: AppendPosition,
+    append_fields: AppendResponseFields,
 }
 
 /// A fast-path send that has passed the broker's checks and is ready to be appended.
@@ -91,7 +91,10 @@ impl FastPathSend {
         }
         let body = command.body.to_bytes();
         let (messages, kind, unique_key) = match header.batch {
-            true if !batch::messages(&body).flatten().all(|message| super::batch::is_plain(message.properties)) => {
+            true if !batch::messages(&body)
+                .flatten()
+                .all(|message| super::batch::can_store_unchanged(message.properties)) =>
+            {
                 return None;
             }
             true => (PreparedMessages::batch(header.topic, body)?, MessageKind::Normal, None),
@@ -110,8 +113,8 @@ impl FastPathSend {
             waits_for_store: directives.waits_for_store,
             is_batch: header.batch,
             messages,
-            receipt: SendReceipt::new(header.queue_id, unique_key.map(ShortText::from)),
-            append_position: AppendPosition::default(),
+            response_draft: SendResponseDraft::new(header.queue_id, unique_key.map(ShortText::from)),
+            append_fields: AppendResponseFields::default(),
         }))
     }
 
@@ -119,7 +122,7 @@ impl FastPathSend {
     fn topic<'c>(&self, catalogue: &'c Catalogue, turn: &Turn) -> Option<(&'c Arc<str>, &'c TopicConfig)> {
         let (name, config) = catalogue.topics.get(&self.topic)?;
         let is_writable = perm::is_writable(config.perm & i32::from(turn.config.requests.permission))
-            && self.receipt.queue.0 < config.write_queue_nums
+            && self.response_draft.queue.0 < config.write_queue_nums
             && !catalogue.is_being_deleted(turn, name);
         is_writable.then_some((name, config))
     }
@@ -127,10 +130,10 @@ impl FastPathSend {
     /// Adds the broker's properties to a single (non-batch) message, and a unique key if it has none.
     fn complete_properties(&mut self, topic: &str, turn: &Turn, unique_ids: &mut UniqueIds) {
         self.messages.add_properties(turn.broker_properties());
-        if self.receipt.unique_key.is_none() {
+        if self.response_draft.unique_key.is_none() {
             let unique_key = unique_ids.next(turn.time.wall);
             self.messages.add_unique_key(topic, &unique_key);
-            self.receipt.unique_key = Some(unique_key.as_str().into());
+            self.response_draft.unique_key = Some(unique_key.as_str().into());
         }
     }
 }
@@ -150,11 +153,11 @@ fn is_ordinary_topic(topic: &str) -> bool {
 
 impl LazyResponse for FastPathSend {
     fn held_bytes(&self) -> usize {
-        self.receipt.held_bytes(&self.append_position)
+        self.response_draft.held_bytes(&self.append_fields)
     }
 
     fn build(self: Box<Self>) -> Command {
-        self.receipt.into_response(&self.append_position)
+        self.response_draft.into_response(&self.append_fields)
     }
 }
 
@@ -164,7 +167,7 @@ impl AcceptedSend {
         let send = &*self.send;
         let shared = NewRecord {
             topic: &self.topic,
-            queue_id: send.receipt.queue,
+            queue_id: send.response_draft.queue,
             flag: 0,
             sys_flag: send.sys_flag,
             born_timestamp: send.born_timestamp,
@@ -198,7 +201,7 @@ impl Core {
         if !send.is_batch {
             send.complete_properties(topic, &self.turn, &mut self.unique_ids);
         }
-        send.receipt.recycled_fields = std::mem::take(&mut command.ext);
+        send.response_draft.recycled_fields = std::mem::take(&mut command.ext);
         Some(AcceptedSend { to, topic: Arc::clone(topic), durability, send })
     }
 
@@ -212,7 +215,7 @@ impl Core {
     ) {
         let appended = match self.ha.check_still_leader(&self.turn, result) {
             Ok(appended) => appended,
-            Err(error) => return actions.push(handler::store_failure_response(&mut self.stats, to, &error)),
+            Err(error) => return actions.push(handler::count_and_report_store_failure(&mut self.stats, to, &error)),
         };
         self.stats.record_append(self.turn.time.steady, &topic, Some(send.kind), &appended);
         if durability.is_immediate() {
@@ -220,7 +223,7 @@ impl Core {
         }
         let end = appended.end;
         send.messages.release();
-        send.append_position = AppendPosition::new(&self.turn, appended);
+        send.append_fields = AppendResponseFields::new(&self.turn, appended);
         self.respond_to_send(to, send, (durability, end), actions);
     }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use smallvec::{SmallVec, smallvec};
 
-use super::result::{AppendPosition, SendReceipt};
+use super::result::{AppendResponseFields, SendResponseDraft};
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
@@ -62,14 +62,14 @@ pub struct PendingSend {
     pub kind: MessageKind,
     /// The half message, if this send begins a transaction.
     half: Option<PreparedHalf>,
-    receipt: SendReceipt,
+    response_draft: SendResponseDraft,
     /// The durability that must be reached before the response is sent.
     durability: Durability,
 }
 
 impl Core {
     /// Validates a send and schedules its append. The response is sent after the append.
-    pub(in crate::broker) fn send(
+    pub(in crate::broker) fn handle_send(
         &mut self,
         now: Millis,
         to: RequestId,
@@ -78,13 +78,13 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (topic, config) = check_send(&mut self.metadata, &self.turn, now, &header, client)?;
+        let (topic, config) = check_send_and_resolve_topic(&mut self.metadata, &self.turn, now, &header, client)?;
         let (messages, mut pending) = if header.batch {
             self.prepare_batch(&header, to, client, command, topic, &config)?
         } else {
             self.prepare_single(now, &header, to, client, command, topic, &config)?
         };
-        pending.receipt.recycled_fields = std::mem::take(&mut command.ext);
+        pending.response_draft.recycled_fields = std::mem::take(&mut command.ext);
         actions.push(Action::Append { messages, then: AfterAppend::Send(Box::new(pending)) });
         Ok(())
     }
@@ -113,7 +113,7 @@ impl Core {
             if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = with_capacity_for_broker_properties(&self.turn, client_properties);
         crate::broker::lite::attributes::set_dispatch_queue(&self.turn, config, &mut properties)?;
-        let dead_letter_queue = redirect_retry(
+        let dead_letter_queue = redirect_to_dead_letter_queue(
             &mut self.metadata,
             &self.clients,
             &mut self.stats,
@@ -159,8 +159,9 @@ impl Core {
         let half =
             is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
         let topic = Arc::clone(&message.topic);
-        let receipt = SendReceipt { recall_handle, ..SendReceipt::new(reported_queue, Some(unique_key)) };
-        let pending = PendingSend { to, topic, batch_topics: Vec::new(), kind, half, receipt, durability };
+        let receipt = SendResponseDraft { recall_handle, ..SendResponseDraft::new(reported_queue, Some(unique_key)) };
+        let pending =
+            PendingSend { to, topic, batch_topics: Vec::new(), kind, half, response_draft: receipt, durability };
         Ok((Append { messages: smallvec![message] }, pending))
     }
 
@@ -199,7 +200,7 @@ impl Core {
                 properties: body.slice_ref(element.properties),
                 body: body.slice_ref(element.body),
             };
-            batch::route(&self.schedule, &self.turn, header, config, &mut message)?;
+            batch::prepare_for_store(&self.schedule, &self.turn, header, config, &mut message)?;
             messages.push(message);
         }
         if messages.is_empty() {
@@ -215,9 +216,16 @@ impl Core {
             true => Vec::new(),
             false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),
         };
-        let receipt = SendReceipt::new(queue, None);
-        let pending =
-            PendingSend { to, topic, batch_topics, kind: MessageKind::Normal, half: None, receipt, durability };
+        let receipt = SendResponseDraft::new(queue, None);
+        let pending = PendingSend {
+            to,
+            topic,
+            batch_topics,
+            kind: MessageKind::Normal,
+            half: None,
+            response_draft: receipt,
+            durability,
+        };
         Ok((Append { messages }, pending))
     }
 
@@ -241,7 +249,7 @@ impl Core {
                         &error,
                     );
                 }
-                return actions.push(store_failure_response(&mut self.stats, to, &error));
+                return actions.push(count_and_report_store_failure(&mut self.stats, to, &error));
             }
         };
         if let Some(half) = pending.half.take() {
@@ -261,7 +269,7 @@ impl Core {
             batch::record_stats(&mut self.stats, &self.turn, &pending.topic, &pending.batch_topics, &appended);
         }
         let (durability, end) = (pending.durability, appended.end);
-        let response = pending.receipt.into_response(&AppendPosition::new(&self.turn, appended));
+        let response = pending.response_draft.into_response(&AppendResponseFields::new(&self.turn, appended));
         if durability.is_immediate() {
             self.stats.record_put_latency(elapsed);
         }
@@ -283,7 +291,7 @@ impl Core {
 /// s, and until then their sends are accepted, except to ordered topics. A topic without the write bit rejects sends
 /// immediately. Java relies on the route for that too, so it stores messages sent to a read-only topic by a client with
 /// a stale route or none.
-pub(super) fn check_send(
+pub(super) fn check_send_and_resolve_topic(
     catalogue: &mut Catalogue,
     turn: &Turn,
     now: Millis,
@@ -385,7 +393,7 @@ fn complete_properties(
 
 /// Returns the dead letter topic and queue if a message sent to a retry topic must go there instead. That is the case
 /// if it has exceeded its retry limit or its group consumes in order (Java: `SendMessageProcessor.handleRetryAndDLQ`).
-fn redirect_retry(
+fn redirect_to_dead_letter_queue(
     catalogue: &mut Catalogue,
     clients: &Clients,
     stats: &mut Stats,
@@ -405,7 +413,7 @@ fn redirect_retry(
     properties::set(properties, key::DELAY_TIME_LEVEL, "-1");
     let original: Arc<str> = properties::get(properties, key::RETRY_TOPIC).unwrap_or(header.topic).into();
     stats.record_dead_letter(&original, &group);
-    Ok(Some((catalogue.dead_letter_topic(turn, &group)?, QueueId(0))))
+    Ok(Some((catalogue.ensure_dead_letter_topic(turn, &group)?, QueueId(0))))
 }
 
 /// Redirects a message with a delay level to the schedule topic (Java: `HookUtils.transformDelayLevelMessage`).
@@ -426,7 +434,7 @@ pub(in crate::broker) fn apply_delay_level(
 }
 
 /// Counts a failed append and builds the error response.
-pub(super) fn store_failure_response(stats: &mut Stats, to: RequestId, error: &Error) -> Action {
+pub(super) fn count_and_report_store_failure(stats: &mut Stats, to: RequestId, error: &Error) -> Action {
     stats.put_failed += 1;
     Action::Reply { to, response: error.to_response() }
 }

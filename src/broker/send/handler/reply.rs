@@ -26,7 +26,7 @@ use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
 use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::broker::scheduled::timer::enqueue;
-use crate::broker::send::handler::{apply_delay_level, check_send};
+use crate::broker::send::handler::{apply_delay_level, check_send_and_resolve_topic};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::{PushReplyRequest, SendRequest, SendResponse};
@@ -54,7 +54,7 @@ pub struct PendingReply {
 
 impl Core {
     /// Validates a reply and pushes it to the requester.
-    pub(crate) fn reply(
+    pub(crate) fn handle_reply_message(
         &mut self,
         now: Millis,
         to: RequestId,
@@ -63,7 +63,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (mut topic, config) = check_send(&mut self.metadata, &self.turn, now, &header, client)?;
+        let (mut topic, config) = check_send_and_resolve_topic(&mut self.metadata, &self.turn, now, &header, client)?;
         let client_properties = header.properties.unwrap_or_default();
         let directives = Directives::parse(client_properties);
         if directives.prepares_transaction {
@@ -162,7 +162,8 @@ fn store_reply(
     match leadership.required_durability(turn, reply.waits_for_store) {
         Ok(durability) => {
             let messages = Append { messages: smallvec![reply.message.clone()] };
-            actions.push(Action::Append { messages, then: AfterAppend::Reply { reply, push_result, durability } });
+            actions
+                .push(Action::Append { messages, then: AfterAppend::ReplyMessage { reply, push_result, durability } });
         }
         Err(error) => on_reply_store_failed(stats, turn, &reply, push_result, &error, actions),
     }

@@ -3,7 +3,7 @@
 //! Response code 0 is SUCCESS. Each check-back copies the half message, and a transaction is *given up* after too many
 //! check-backs. `bodies` concatenates the message bodies of a topic.
 
-use super::{CHECK_INTERVAL, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume};
+use super::{CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::testing::messages::{bodies, broker_with_topic, expire_first_file};
@@ -14,14 +14,14 @@ use crate::protocol::codes::response::ILLEGAL_OPERATION;
 type StateSetup = fn(&mut TestBroker, HalfReceipt) -> HalfReceipt;
 
 fn give_up(broker: &mut TestBroker, half: HalfReceipt) -> HalfReceipt {
-    assert_eq!([(); 2].map(|()| collect_checks(broker, CHECK_INTERVAL).len()), [1, 0]);
+    assert_eq!([(); 2].map(|()| collect_checks(broker, CHECK_INTERVAL_MILLIS).len()), [1, 0]);
     half
 }
 
 const STATES: [(&str, StateSetup); 5] = [
     ("new", |_, half| half),
-    ("checked, first copy", |bench, half| collect_checks(bench, CHECK_INTERVAL).pop().and(Some(half)).unwrap()),
-    ("checked, second copy", |bench, _| collect_checks(bench, CHECK_INTERVAL).remove(0)),
+    ("checked, first copy", |bench, half| collect_checks(bench, CHECK_INTERVAL_MILLIS).pop().and(Some(half)).unwrap()),
+    ("checked, second copy", |bench, _| collect_checks(bench, CHECK_INTERVAL_MILLIS).remove(0)),
     ("given up", give_up),
     ("resumed", |bench, half| {
         let half = give_up(bench, half);
@@ -41,7 +41,11 @@ fn a_decision_is_final_in_every_state() {
         let half = set_up(&mut broker, first.clone());
         assert_eq!(end(&mut broker, &half, decision), 0, "{state}");
         let counts = broker.snapshot().transactions[0].1;
-        assert_eq!((counts.open, counts.commits.iter().sum::<u64>() + counts.rollbacks), (0, 1), "{state}");
+        assert_eq!(
+            (counts.open, counts.commit_latency_buckets.iter().sum::<u64>() + counts.rollbacks),
+            (0, 1),
+            "{state}"
+        );
         for restarts in [false, true] {
             if restarts {
                 broker = broker.crash_and_reopen();
@@ -55,7 +59,7 @@ fn a_decision_is_final_in_every_state() {
                 ];
                 assert_eq!(codes, [0, ILLEGAL_OPERATION, ILLEGAL_OPERATION], "{decision} when {state}");
             }
-            assert!(collect_checks(&mut broker, CHECK_INTERVAL).is_empty(), "{decision} when {state}");
+            assert!(collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).is_empty(), "{decision} when {state}");
             assert_eq!((broker.machine.store.written(), broker.snapshot().transactions), before, "{state}");
             assert_eq!(bodies(&broker, "t"), expected, "{state}");
         }
@@ -72,8 +76,8 @@ fn decision_racing_with_a_check_round_is_final() {
     }) {
         let mut broker = broker_with_topic(&format!("transactionCheckMax = {checks_max}"));
         prepare(&mut broker, "a", &[]);
-        let half = collect_checks(&mut broker, CHECK_INTERVAL).remove(0);
-        broker.now = broker.now.plus(CHECK_INTERVAL);
+        let half = collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).remove(0);
+        broker.now = broker.now.plus(CHECK_INTERVAL_MILLIS);
         let round = broker.single_turn(Vec::new());
         assert!(round.iter().any(|event| matches!(event, Event::TransactionsRead(_))), "the round reads");
         let request =
@@ -92,7 +96,7 @@ fn decision_racing_with_a_check_round_is_final() {
         assert_eq!(end(&mut broker, &half, opposite), ILLEGAL_OPERATION, "{case}");
         broker.recorded_actions.clear();
         assert_eq!(
-            (collect_checks(&mut broker, CHECK_INTERVAL).len(), &*bodies(&broker, "t")),
+            (collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).len(), &*bodies(&broker, "t")),
             (0, expected),
             "{case}"
         );

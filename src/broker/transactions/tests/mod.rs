@@ -31,7 +31,7 @@ use crate::store::{Append, NewMessage};
 
 pub(crate) const COMMIT: &str = "8";
 pub(super) const ROLLBACK: &str = "12";
-pub(crate) const CHECK_INTERVAL: i64 = 30_000;
+pub(crate) const CHECK_INTERVAL_MILLIS: i64 = 30_000;
 pub(crate) const ACTING_MASTER_CONFIG: &str =
     "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
 
@@ -147,9 +147,9 @@ fn message_is_visible_once_and_only_after_commit() {
     );
     let message = &messages(&broker, "t")[0];
     assert_eq!((message.sys_flag, message.prepared_transaction_offset), (8, b.physical));
-    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL)), "");
+    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "");
     let (_, counts) = broker.snapshot().transactions[0];
-    assert_eq!((counts.open, counts.commits[0], counts.rollbacks), (0, 1, 1));
+    assert_eq!((counts.open, counts.commit_latency_buckets[0], counts.rollbacks), (0, 1, 1));
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn mismatched_end_request_changes_nothing() {
     assert_eq!(wrong.map(|fields| response_code(&mut broker, end_request(&a, COMMIT, fields))), [1, 1, 1, 1, 1, 29]);
     assert_eq!(resume(&mut broker, PhysicalOffset(0)), 1);
     assert_eq!(
-        (ids(&collect_checks(&mut broker, CHECK_INTERVAL)), bodies(&broker, "t")),
+        (ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), bodies(&broker, "t")),
         ("a".to_owned(), String::new())
     );
 }
@@ -185,14 +185,14 @@ fn any_copy_ends_the_transaction() {
     for first in 0..3 {
         let mut broker = broker_with_topic("");
         let mut copies = vec![prepare(&mut broker, "a", &[])];
-        (0..2).for_each(|_| copies.extend(collect_checks(&mut broker, CHECK_INTERVAL)));
+        (0..2).for_each(|_| copies.extend(collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)));
         assert_eq!(ids(&copies), "aaa");
         copies.rotate_left(first);
         for copy in &copies {
             assert_eq!((end(&mut broker, copy, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
         }
         assert_eq!(
-            (collect_checks(&mut broker, CHECK_INTERVAL).len(), &bodies(&broker, OPERATIONS)[..6]),
+            (collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).len(), &bodies(&broker, OPERATIONS)[..6]),
             (0, "0,1,2,")
         );
     }
@@ -215,16 +215,16 @@ fn no_check_back_before_the_timeout_or_during_immunity() {
 fn given_up_transaction_can_be_resumed_or_committed_late() {
     let mut broker = broker_with_topic("transactionCheckMax = 2");
     let [a, b] = ["a", "b"].map(|id| prepare(&mut broker, id, &[]));
-    assert_eq!([(); 4].map(|()| ids(&collect_checks(&mut broker, CHECK_INTERVAL))), ["ab", "ab", "", ""]);
+    assert_eq!([(); 4].map(|()| ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS))), ["ab", "ab", "", ""]);
     assert_eq!(bodies(&broker, GIVEN_UP), "ab");
     assert!(broker.machine.core.metadata.topics.get(GIVEN_UP).is_some());
     assert_eq!([(); 2].map(|()| resume(&mut broker, a.physical)), [0, 0]);
     assert_eq!([(); 2].map(|()| end(&mut broker, &b, COMMIT)), [0, 0]);
-    let again = collect_checks(&mut broker, CHECK_INTERVAL);
+    let again = collect_checks(&mut broker, CHECK_INTERVAL_MILLIS);
     assert_eq!((ids(&again), end(&mut broker, &again[0], COMMIT)), ("a".to_owned(), 0));
     restart(&mut broker, Vec::new(), 0);
     assert_eq!((resume(&mut broker, a.physical), end(&mut broker, &b, COMMIT)), (604, 0));
-    assert_eq!((collect_checks(&mut broker, CHECK_INTERVAL).len(), bodies(&broker, "t")), (0, "ba".to_owned()));
+    assert_eq!((collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).len(), bodies(&broker, "t")), (0, "ba".to_owned()));
 }
 
 #[test]
@@ -233,7 +233,10 @@ fn check_round_proceeds_in_batches() {
     for number in 0..150 {
         prepare(&mut broker, &number.to_string(), &[]);
     }
-    assert_eq!([CHECK_INTERVAL, 10, 10, 10].map(|millis| collect_checks(&mut broker, millis).len()), [64, 64, 22, 0]);
+    assert_eq!(
+        [CHECK_INTERVAL_MILLIS, 10, 10, 10].map(|millis| collect_checks(&mut broker, millis).len()),
+        [64, 64, 22, 0]
+    );
 }
 
 #[test]
@@ -248,7 +251,7 @@ fn committed_message_counts_as_the_op_record() {
     );
     assert_eq!(end(&mut broker, &c, COMMIT), 0, "the request waits for the replay");
     assert_eq!(bodies(&broker, OPERATIONS), "1,2,");
-    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL)), "a");
+    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "a");
 }
 
 #[test]
@@ -265,7 +268,7 @@ fn copies_made_by_java_end_with_their_original() {
             NewMessage { body: "1".into(), ..messages(&broker, OPERATIONS).remove(0) },
         ];
         restart(&mut broker, added, from);
-        assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL)), "a", "from {from}");
+        assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "a", "from {from}");
     }
 }
 
@@ -283,7 +286,7 @@ fn checkpoint_passes_only_durably_ended_transactions() {
     restart(&mut broker, Vec::new(), 9);
     broker.advance_millis(0);
     assert_eq!(checkpoint_offset(&broker), Some(0), "a checkpoint from a longer log moves back immediately");
-    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL)), "b");
+    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "b");
 }
 
 #[test]
@@ -316,7 +319,7 @@ fn an_acting_slave_hands_open_transactions_over_once() {
         .flat_map(|topic| messages(&master, topic))
         .for_each(|message| slave.append_as_replicated(message));
     let round = |slave: &mut TestBroker, result: Result<(), String>| {
-        slave.advance_millis(CHECK_INTERVAL);
+        slave.advance_millis(CHECK_INTERVAL_MILLIS);
         let mut escaped = String::new();
         for action in std::mem::take(&mut slave.recorded_actions) {
             if let Action::Escape { message, then: then @ AfterEscape::HalfMessage { .. }, .. } = action {
@@ -340,7 +343,7 @@ fn slave_stepping_down_finishes_one_escape_and_leaves_the_rest_to_its_master() {
     let mut slave = TestBroker::with_config(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
     messages(&master, HALVES).into_iter().for_each(|message| slave.append_as_replicated(message));
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
-    slave.advance_millis(CHECK_INTERVAL);
+    slave.advance_millis(CHECK_INTERVAL_MILLIS);
     let Some(Action::Escape { then, .. }) = slave.recorded_actions.pop() else { panic!("nothing is handed over") };
     let step_down = |slave: &mut TestBroker| slave.call(crate::protocol::codes::own::STEP_DOWN, &[], "").code;
     assert_eq!(step_down(&mut slave), 2);
@@ -372,7 +375,10 @@ fn acting_slave_escapes_transactions_in_offset_order() {
         }
         (stored_count, checkpoint_offset(&slave).unwrap_or(0))
     };
-    assert_eq!([round(2_000, ""), round(CHECK_INTERVAL, "b"), round(CHECK_INTERVAL, "")], [(0, 0), (1, 1), (2, 3)]);
+    assert_eq!(
+        [round(2_000, ""), round(CHECK_INTERVAL_MILLIS, "b"), round(CHECK_INTERVAL_MILLIS, "")],
+        [(0, 0), (1, 1), (2, 3)]
+    );
 }
 
 #[test]

@@ -112,7 +112,7 @@ pub(super) struct RegistrationPlan {
     /// Masters that a NameServer refused because another master with their name is alive.
     duplicates: BTreeMap<BrokerIdentity, DuplicateMaster>,
     /// Counts updates of all brokers, so that a broker which comes back never repeats a revision.
-    updates: u64,
+    last_revision: u64,
 }
 
 #[derive(Debug)]
@@ -121,7 +121,7 @@ struct BrokerEntry {
     /// The sequence number of the broker's latest update, used to check whether a NameServer has received that update.
     revision: u64,
     /// Whether this is a slave that has lost the link to its master. The master's known address may then be stale.
-    seeks_master: bool,
+    is_master_lost: bool,
 }
 
 impl BrokerEntry {
@@ -132,7 +132,7 @@ impl BrokerEntry {
     /// Returns the interval of member queries, or `None` if the broker makes none.
     fn member_poll_interval(&self) -> Option<Duration> {
         let registration = &self.payload.registration;
-        let group = registration.acting_master.as_ref().map(|group| group.member_period);
+        let group = registration.acting_master.as_ref().map(|group| group.member_query_interval);
         group.or(registration.queries_members.then_some(registration.period))
     }
 
@@ -181,10 +181,10 @@ impl RegistrationPlan {
     pub fn update(&mut self, registration: Registration, now: Timestamps) -> u64 {
         let identity = registration.identity.clone();
         let payload = Arc::new(RegistrationPayload { registration, body: OnceLock::new() });
-        self.updates += 1;
-        let revision = self.updates;
-        let seeks_master = self.brokers.get(&identity).is_some_and(|known| known.seeks_master);
-        let broker = BrokerEntry { payload, revision, seeks_master };
+        self.last_revision += 1;
+        let revision = self.last_revision;
+        let is_master_lost = self.brokers.get(&identity).is_some_and(|known| known.is_master_lost);
+        let broker = BrokerEntry { payload, revision, is_master_lost };
         // A pre-online broker must not appear in routes, so a pending unregistration stays pending.
         let is_pre_online = broker.is_pre_online();
         self.brokers.insert(identity.clone(), broker);
@@ -228,16 +228,16 @@ impl RegistrationPlan {
     }
 
     /// Sets whether a slave has lost its master. While it has, every NameServer is polled for the master's address.
-    pub fn seek_master(&mut self, identity: &BrokerIdentity, seeks_master: bool, now: Timestamps) {
+    pub fn set_master_lost(&mut self, identity: &BrokerIdentity, is_master_lost: bool, now: Timestamps) {
         let Some(broker) = self.brokers.get_mut(identity) else { return };
-        broker.seeks_master = seeks_master;
+        broker.is_master_lost = is_master_lost;
         let states = self.servers.values_mut().filter_map(|server| server.states.get_mut(identity));
-        states.filter(|_| seeks_master).for_each(|state| state.schedule_now(now.monotonic));
+        states.filter(|_| is_master_lost).for_each(|state| state.schedule_now(now.monotonic));
     }
 
     /// Makes a member query and a registration due at every NameServer now, because a member has joined or left this
     /// broker's group.
-    pub fn query_members(&mut self, identity: &BrokerIdentity, now: Timestamps) {
+    pub fn schedule_member_query(&mut self, identity: &BrokerIdentity, now: Timestamps) {
         for server in self.servers.values_mut() {
             if let Some(state) = server.states.get_mut(identity) {
                 state.member_poll.schedule_now(now.monotonic);

@@ -22,9 +22,9 @@ use crate::cluster::registration::ActingMasterOptions;
 use crate::protocol::ids::BrokerId;
 
 /// Delay after the first failure.
-const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// Maximum delay between retries; Java waits for its next period, 30 s.
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// Bounds of `registerNameServerPeriod` (`BrokerController.startRegisterService`).
 const PERIOD_MIN: Duration = Duration::from_secs(10);
 const PERIOD_MAX: Duration = Duration::from_secs(60);
@@ -114,7 +114,7 @@ impl RegistrationState {
         let broker = broker.filter(|broker| !broker.is_pre_online() && self.due <= now)?;
         let current = self.registered_revision == Some(broker.revision);
         // Only the response to a registration contains the master's address.
-        let query_first = !broker.payload.registration.force && !self.master_unknown && !broker.seeks_master;
+        let query_first = !broker.payload.registration.force_register && !self.master_unknown && !broker.is_master_lost;
         Some(if current && query_first { CallKind::Query } else { CallKind::Register })
     }
 
@@ -153,7 +153,7 @@ impl RegistrationState {
             let is_slave = broker.payload.registration.id != BrokerId::MASTER;
             self.master_unknown = is_slave && *outcome == Outcome::Done;
         }
-        let period = match self.master_unknown || broker.seeks_master {
+        let period = match self.master_unknown || broker.is_master_lost {
             true => MASTER_LOOKUP_INTERVAL,
             false => broker.payload.registration.period.clamp(PERIOD_MIN, PERIOD_MAX),
         };
@@ -180,7 +180,7 @@ impl RegistrationState {
             (_, Outcome::Failed(_) | Outcome::DuplicateMaster(_) | Outcome::Unreachable(_)) => {
                 self.registered_revision = None;
                 self.maybe_registered &= kind != CallKind::Heartbeat;
-                let backoff = RETRY_MIN.saturating_mul(1 << self.failures.min(8)).min(RETRY_MAX);
+                let backoff = RETRY_DELAY_MIN.saturating_mul(1 << self.failures.min(8)).min(RETRY_DELAY_MAX);
                 self.failures = self.failures.saturating_add(1);
                 self.due = now + backoff;
             }

@@ -22,24 +22,24 @@ pub(super) fn decode(header: &[u8]) -> Option<Command> {
     }
     loop {
         if cursor.take_key(b"\"code\":") {
-            command.code = cursor.number()?;
+            command.code = cursor.read_number()?;
         } else if cursor.take_key(b"\"flag\":") {
-            command.flag = cursor.number()?;
+            command.flag = cursor.read_number()?;
         } else if cursor.take_key(b"\"language\":") {
-            command.language = language::number(&cursor.text[cursor.simple_string()?]);
+            command.language = language::number(&cursor.text[cursor.read_plain_string()?]);
         } else if cursor.take_key(b"\"opaque\":") {
-            command.opaque = cursor.number()?;
+            command.opaque = cursor.read_number()?;
         } else if cursor.take_key(b"\"serializeTypeCurrentRPC\":") {
-            cursor.simple_string()?;
+            cursor.read_plain_string()?;
         } else if cursor.take_key(b"\"version\":") {
-            command.version = cursor.number()?;
+            command.version = cursor.read_number()?;
         } else if cursor.take_key(b"\"remark\":") {
             let mut remark = String::new();
             cursor.expect(b'"')?;
             cursor.unescape(&mut remark)?;
             command.remark = Some(remark);
         } else if command.ext.is_empty() && cursor.take_key(b"\"extFields\":") {
-            command.ext = cursor.fields()?;
+            command.ext = cursor.read_fields()?;
         } else {
             return None;
         }
@@ -84,7 +84,7 @@ impl<'h> Cursor<'h> {
         found
     }
 
-    fn number(&mut self) -> Option<i32> {
+    fn read_number(&mut self) -> Option<i32> {
         let is_negative = self.take_if(b'-');
         let start = self.position;
         let mut number = 0_i64;
@@ -103,24 +103,24 @@ impl<'h> Cursor<'h> {
     /// Consumes a string without escapes and returns its range. One-character strings have a shortcut, because most
     /// names and many values of a send request are that short.
     #[inline(always)]
-    fn simple_string(&mut self) -> Option<Range<usize>> {
+    fn read_plain_string(&mut self) -> Option<Range<usize>> {
         if let Some([b'"', b'0'..=b'9' | b'a'..=b'z', b'"']) = self.text.as_bytes()[self.position..].first_chunk() {
             self.position += 3;
             return Some(self.position - 2..self.position - 1);
         }
-        self.simple_string_slow()
+        self.read_plain_string_slow()
     }
 
-    fn simple_string_slow(&mut self) -> Option<Range<usize>> {
+    fn read_plain_string_slow(&mut self) -> Option<Range<usize>> {
         self.expect(b'"')?;
-        let text = self.literal_run()?;
+        let text = self.read_literal_run()?;
         self.expect(b'"')?;
         Some(text)
     }
 
     /// Consumes the bytes up to the next quote, backslash or control character.
     #[inline(always)]
-    fn literal_run(&mut self) -> Option<Range<usize>> {
+    fn read_literal_run(&mut self) -> Option<Range<usize>> {
         let start = self.position;
         self.position = scan::position(self.text.as_bytes(), start, special_byte_mask)?;
         Some(start..self.position)
@@ -129,18 +129,18 @@ impl<'h> Cursor<'h> {
     /// Consumes the rest of a string and appends it to `out`, unescaped.
     fn unescape(&mut self, out: &mut String) -> Option<()> {
         loop {
-            let run = self.literal_run()?;
+            let run = self.read_literal_run()?;
             out.push_str(&self.text[run]);
             if self.take_if(b'"') {
                 return Some(());
             }
             self.expect(b'\\')?;
-            out.push(self.escaped_char()?);
+            out.push(self.read_escaped_char()?);
         }
     }
 
     /// Decodes the escape sequence that follows a backslash.
-    fn escaped_char(&mut self) -> Option<char> {
+    fn read_escaped_char(&mut self) -> Option<char> {
         let hex = |digit: u8| char::from(digit).to_digit(16);
         let (character, length) = match self.text.as_bytes().get(self.position..)? {
             // Shortcut for the escapes that encode the property separators.
@@ -159,16 +159,16 @@ impl<'h> Cursor<'h> {
         Some(character)
     }
 
-    fn fields(&mut self) -> Option<ExtFields> {
+    fn read_fields(&mut self) -> Option<ExtFields> {
         self.expect(b'{')?;
         if self.take_if(b'}') {
             return Some(ExtFields::default());
         }
         let mut ext = ExtFields::with_header_text(self.text, EXPECTED_FIELDS);
         loop {
-            let name = self.simple_string()?;
+            let name = self.read_plain_string()?;
             self.expect(b':')?;
-            let value = self.value(&mut ext)?;
+            let value = self.read_value(&mut ext)?;
             ext.set_span(name, value);
             if ext.len() > MAX_EXT_FIELDS {
                 return None;
@@ -182,9 +182,9 @@ impl<'h> Cursor<'h> {
 
     /// Consumes a field value and returns its range in the text of `ext`. A value with escapes is unescaped and
     /// appended to that text.
-    fn value(&mut self, ext: &mut ExtFields) -> Option<Range<usize>> {
+    fn read_value(&mut self, ext: &mut ExtFields) -> Option<Range<usize>> {
         let start = self.position;
-        if let Some(range) = self.simple_string() {
+        if let Some(range) = self.read_plain_string() {
             return Some(range);
         }
         self.position = start;

@@ -60,7 +60,7 @@ pub(super) struct Ports(RefCell<Vec<u16>>);
 impl Ports {
     /// Returns the port with the given index, claiming it if necessary. A claim also covers the adjacent ports that a
     /// broker uses: the VIP port (-2) and the HA port (+1).
-    fn get(&self, number: usize) -> Result<u16, Error> {
+    fn get_or_claim(&self, number: usize) -> Result<u16, Error> {
         let mut ports = self.0.borrow_mut();
         while ports.len() <= number {
             ports.push(claim_port(&[-2, 0, 1]).map_err(Error::Start)?);
@@ -70,7 +70,7 @@ impl Ports {
 }
 
 /// A description of the deployment to start.
-pub(super) struct Plan<'a> {
+pub(super) struct DeploymentPlan<'a> {
     pub(super) kind: DeploymentKind,
     pub(super) brokers: usize,
     /// Path of the current executable.
@@ -96,26 +96,26 @@ pub(super) struct Brokers {
 struct Server {
     process: ChildProcess,
     command: Command,
-    log: PathBuf,
-    brokers: usize,
+    log_path: PathBuf,
+    broker_count: usize,
 }
 
 impl Brokers {
     /// Starts the deployment and waits until all brokers have registered with the NameServer.
-    pub(super) async fn start(env: &Env, plan: &Plan<'_>) -> Result<Brokers, Error> {
+    pub(super) async fn start(env: &Env, plan: &DeploymentPlan<'_>) -> Result<Brokers, Error> {
         let dir = TemporaryDir::new("mqcontainer-bench").map_err(Error::Start)?;
         let path = dir.path().to_owned();
         let mut taken = 0;
         let mut port = || {
             taken += 1;
-            plan.ports.get(taken - 1)
+            plan.ports.get_or_claim(taken - 1)
         };
         let namesrv_port = port()?;
         let namesrv = format!("127.0.0.1:{namesrv_port}");
         let file = write_file(env, &path, "namesrv.toml", &deployment::namesrv(port()?, namesrv_port, &path))?;
-        let namesrv_program =
+        let namesrv_process =
             ChildProcess::start(&mut mqcontainer_command(plan.program, &file), &path.join("namesrv.log"));
-        let namesrv_program = namesrv_program.map_err(Error::Start)?;
+        let namesrv_process = namesrv_process.map_err(Error::Start)?;
         let (mut confs, mut addresses) = (Vec::new(), Vec::new());
         for id in 0..plan.brokers {
             let (name, port) = (format!("broker-{id}"), port()?);
@@ -137,7 +137,7 @@ impl Brokers {
             env: env.clone(),
             namesrv,
             addresses,
-            namesrv_process: namesrv_program,
+            namesrv_process,
             servers: Vec::new(),
             startup_time: Duration::ZERO,
             _dir: dir,
@@ -145,17 +145,25 @@ impl Brokers {
         brokers.wait_for_registration(0).await?;
         let started_at = env.clock.monotonic();
         for (number, confs) in confs.chunks(brokers_per_process).enumerate() {
-            let mut command = brokers.command(plan, &path, &format!("server-{number}"), port()?, confs)?;
+            let mut command =
+                brokers.prepare_server_command(plan, &path, &format!("server-{number}"), port()?, confs)?;
             let log = path.join(format!("server-{number}.log"));
             let program = ChildProcess::start(&mut command, &log).map_err(Error::Start)?;
-            brokers.servers.push(Server { process: program, command, log, brokers: confs.len() });
+            brokers.servers.push(Server { process: program, command, log_path: log, broker_count: confs.len() });
         }
         brokers.wait_for_registration(plan.brokers).await?;
         brokers.startup_time = env.clock.monotonic().saturating_sub(started_at);
         Ok(brokers)
     }
 
-    fn command(&self, plan: &Plan, dir: &Path, name: &str, port: u16, confs: &[PathBuf]) -> Result<Command, Error> {
+    fn prepare_server_command(
+        &self,
+        plan: &DeploymentPlan,
+        dir: &Path,
+        name: &str,
+        port: u16,
+        confs: &[PathBuf],
+    ) -> Result<Command, Error> {
         let Some(class_path) = plan.class_path.filter(|_| plan.kind == DeploymentKind::JavaContainer) else {
             let text = deployment::container(port, &self.namesrv, confs, None);
             return Ok(mqcontainer_command(plan.program, &write_file(&self.env, dir, &format!("{name}.toml"), &text)?));
@@ -175,8 +183,8 @@ impl Brokers {
     pub(super) fn kill_and_restart_first(&mut self) -> Result<usize, Error> {
         let Some(server) = self.servers.first_mut() else { return Ok(0) };
         server.process.kill();
-        server.process = ChildProcess::start(&mut server.command, &server.log).map_err(Error::Start)?;
-        Ok(server.brokers)
+        server.process = ChildProcess::start(&mut server.command, &server.log_path).map_err(Error::Start)?;
+        Ok(server.broker_count)
     }
 
     /// Shuts the processes down gracefully.

@@ -13,7 +13,7 @@ use crate::tools::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel
 
 /// Renders the chart, with loads in the first row and broker counts in the second.
 pub(super) fn svg(report: &Report) -> String {
-    let kinds = report.kinds();
+    let kinds = report.deployment_kinds();
     let (load, number) = (|step| matches!(step, Step::Rate(_) | Step::Full), |step| matches!(step, Step::Hosts(_)));
     let panels = vec![
         line_panel(report, &kinds, load, (BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us")),

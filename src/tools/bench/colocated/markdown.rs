@@ -53,7 +53,7 @@ pub(super) fn render(report: &Report) -> String {
          {HOSTED_P99_MS} ms.\n- A process is killed with `kill -9` and restarted immediately. Its brokers are \
          available again when all of them accept messages.\n"
     );
-    if report.kinds().contains(&DeploymentKind::JavaContainer) {
+    if report.deployment_kinds().contains(&DeploymentKind::JavaContainer) {
         text += "- The Java brokers were warmed up with at least a million messages, until their CPU per message was \
              stable.\n";
     }
@@ -113,7 +113,7 @@ fn load_name(step: Step) -> String {
 fn capacity_summary(report: &Report) -> String {
     let native_kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessEach]
         .into_iter()
-        .filter(|kind| report.kinds().contains(kind));
+        .filter(|kind| report.deployment_kinds().contains(kind));
     let tried = report.steps(|step| matches!(step, Step::Hosts(_)));
     let smallest = tried.first().map_or_else(String::new, |step| load_name(*step));
     let describe = |kind: DeploymentKind| {
@@ -141,7 +141,7 @@ fn neighbour_summary(report: &Report) -> String {
         let (alone, beside) = p99(Step::Alone).zip(p99(Step::Beside))?;
         Some(format!("{}: {} ms instead of {}", kind.name(), format_number(beside.median), format_number(alone.median)))
     };
-    let costs: Vec<String> = report.kinds().into_iter().filter_map(describe).collect();
+    let costs: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
     let comparison =
         report.compare_deployments(Step::Beside, BenchMetric::P99Ms).map_or("", |comparison| match comparison {
             Comparison::NoDifference => " Whether they share a process makes no difference.",
@@ -158,20 +158,20 @@ fn crash_summary(report: &Report) -> String {
         let (brokers, seconds) = (metric(BenchMetric::BrokersAway)?, metric(BenchMetric::AwayS)?);
         Some(format!("{}: {brokers:.0} of {} for {} s", kind.name(), report.brokers, format_number(seconds)))
     };
-    let away: Vec<String> = report.kinds().into_iter().filter_map(describe).collect();
+    let away: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
     format!("Killed and started again at once, {}.", away.join("; "))
 }
 
 /// Appends a table with one row for each metric of each step.
 fn table(text: &mut String, report: &Report) {
-    let kinds = report.kinds();
+    let kinds = report.deployment_kinds();
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     let _ = writeln!(text, "| | {} | one process against a process each |", names.join(" | "));
     let _ = writeln!(text, "|{}", "---|".repeat(kinds.len() + 2));
     for step in report.steps(|_| true) {
-        for (metric, name, unit) in metrics_of(step) {
+        for (metric, name, unit) in metrics_for_step(step) {
             let cells: Vec<String> =
-                kinds.iter().map(|kind| report.spread(*kind, step, *metric).map_or("-".into(), cell)).collect();
+                kinds.iter().map(|kind| report.spread(*kind, step, *metric).map_or("-".into(), format_cell)).collect();
             let comparison = match report.compare_deployments(step, *metric) {
                 Some(Comparison::Less) => "less",
                 Some(Comparison::More) => "more",
@@ -181,11 +181,11 @@ fn table(text: &mut String, report: &Report) {
             let _ = writeln!(text, "| {}: {name}{unit} | {} | {comparison} |", load_name(step), cells.join(" | "));
         }
     }
-    let failed: Vec<String> = kinds.iter().map(|kind| format!("{:.0}", report.failed(*kind))).collect();
+    let failed: Vec<String> = kinds.iter().map(|kind| format!("{:.0}", report.failed_requests(*kind))).collect();
     let _ = writeln!(text, "| requests that failed, all rounds together | {} | |", failed.join(" | "));
 }
 
-fn cell(spread: Spread) -> String {
+fn format_cell(spread: Spread) -> String {
     match spread.rounds {
         1 => format_number(spread.median),
         _ => {
@@ -194,7 +194,7 @@ fn cell(spread: Spread) -> String {
     }
 }
 
-fn metrics_of(step: Step) -> &'static [(BenchMetric, &'static str, &'static str)] {
+fn metrics_for_step(step: Step) -> &'static [(BenchMetric, &'static str, &'static str)] {
     const CPU: (BenchMetric, &str, &str) = (BenchMetric::CpuUsPerMessage, "CPU per message", ", us");
     const P99: (BenchMetric, &str, &str) = (BenchMetric::P99Ms, "p99", ", ms");
     const MEMORY: (BenchMetric, &str, &str) = (BenchMetric::MemoryMib, "memory", ", MiB");

@@ -40,7 +40,7 @@ use trial::Trial;
 
 /// Required free disk space, because a run that fills the disk gives no useful result. Saturated brokers write most of
 /// the data.
-const DISK_FREE_MIN: u64 = 4 << 30;
+const DISK_FREE_BYTES_MIN: u64 = 4 << 30;
 const OUTPUT_FILES: [&str; 3] = ["colocated.md", "colocated.json", "colocated.svg"];
 
 /// Measure the same brokers in one process and in a process each
@@ -90,7 +90,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     arguments.rates.sort();
     arguments.hosts.sort();
     if let Some(dir) = &arguments.output {
-        check_output(env, dir)?;
+        prepare_output_dir(env, dir)?;
     }
     check_space(env, arguments.quick)?;
     let class_path = arguments.java.as_deref().map(|dir| java_class_path(env, dir)).transpose()?;
@@ -136,7 +136,7 @@ async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Ve
         }
         for kind in kinds {
             eprintln!("round {} of {}: {}", round + 1, trial.arguments.rounds, kind.name());
-            if let Err(error) = trial.mqcontainer_round(kind, round, samples).await {
+            if let Err(error) = trial.run_mqcontainer_round(kind, round, samples).await {
                 failures.push(format!("round {}, {}: {error}", round + 1, kind.name()));
             }
         }
@@ -147,7 +147,7 @@ async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Ve
             DeploymentKind::JavaContainer.name(),
             trial.arguments.rounds
         );
-        if let Err(error) = trial.java_rounds(samples).await {
+        if let Err(error) = trial.run_java_rounds(samples).await {
             failures.push(format!("{}: {error}", DeploymentKind::JavaContainer.name()));
         }
     }
@@ -155,7 +155,7 @@ async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Ve
 
 /// Checks that no output file exists yet, and creates the output directory. This happens before measuring, so that the
 /// user does not wait for results that cannot be saved.
-fn check_output(env: &Env, dir: &Path) -> Result<(), Error> {
+fn prepare_output_dir(env: &Env, dir: &Path) -> Result<(), Error> {
     match OUTPUT_FILES.iter().map(|name| dir.join(name)).find(|path| env.disk.exists(path)) {
         Some(path) => Err(Error::Arguments(format!(
             "{} already exists: choose another directory, or remove the file first",
@@ -168,7 +168,7 @@ fn check_output(env: &Env, dir: &Path) -> Result<(), Error> {
 fn check_space(env: &Env, quick: bool) -> Result<(), Error> {
     let dir = std::env::temp_dir();
     let free = env.disk.space(&dir).map_err(Error::Start)?.available;
-    let required = if quick { DISK_FREE_MIN / 8 } else { DISK_FREE_MIN };
+    let required = if quick { DISK_FREE_BYTES_MIN / 8 } else { DISK_FREE_BYTES_MIN };
     if free < required {
         let (dir, mib) = (dir.display(), required >> 20);
         return Err(Error::Arguments(format!("{dir} has less than {mib} MiB free: set TMPDIR to another directory")));

@@ -131,7 +131,7 @@ impl Spread {
 
 impl Report {
     /// Returns the deployments that have samples.
-    pub(super) fn kinds(&self) -> Vec<DeploymentKind> {
+    pub(super) fn deployment_kinds(&self) -> Vec<DeploymentKind> {
         DeploymentKind::ALL.into_iter().filter(|kind| self.samples.iter().any(|sample| sample.kind == *kind)).collect()
     }
 
@@ -160,7 +160,7 @@ impl Report {
     }
 
     /// Returns the total of failed requests over all rounds. A median would hide a single round with failures.
-    pub(super) fn failed(&self, kind: DeploymentKind) -> f64 {
+    pub(super) fn failed_requests(&self, kind: DeploymentKind) -> f64 {
         let samples = self.samples.iter().filter(|sample| sample.kind == kind);
         samples.filter_map(|sample| sample.figures.get(&BenchMetric::Failed)).sum()
     }
@@ -241,7 +241,7 @@ pub(super) mod tests {
     #[test]
     fn one_failed_round_of_three_is_a_failure() {
         let report = report(samples(DeploymentKind::OneProcess, Step::Full, BenchMetric::Failed, &[0.0, 7.0, 0.0]));
-        assert!((report.failed(DeploymentKind::OneProcess) - 7.0).abs() < 1e-9);
+        assert!((report.failed_requests(DeploymentKind::OneProcess) - 7.0).abs() < 1e-9);
     }
 
     #[test]

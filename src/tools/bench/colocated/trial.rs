@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Arguments;
-use super::brokers::{Brokers, DeploymentKind, Plan, Ports, call_once};
+use super::brokers::{Brokers, DeploymentKind, DeploymentPlan, Ports, call_once};
 use super::results::{BenchMetric, HOSTED_RATE, Sample, Step, is_hosted};
 use crate::env::Env;
 use crate::protocol::codes::response;
@@ -66,7 +66,7 @@ struct Load<'a> {
 
 impl Trial<'_> {
     /// Runs one round with mqcontainer brokers, including their start and shutdown.
-    pub(super) async fn mqcontainer_round(
+    pub(super) async fn run_mqcontainer_round(
         &self,
         kind: DeploymentKind,
         round: u32,
@@ -101,7 +101,7 @@ impl Trial<'_> {
     async fn measure_broker_count(&self, kind: DeploymentKind, brokers: u32) -> Result<MetricValues, Error> {
         let load = Load { rate: Some(brokers * HOSTED_RATE), connections: 1, ..self.full_load() };
         let brokers = self.start(kind, brokers).await?;
-        let mut metrics = metrics_from_report(&self.send(&brokers, load).await?);
+        let mut metrics = metrics_from_report(&self.run_send_load(&brokers, load).await?);
         metrics.insert(BenchMetric::ReadyS, brokers.startup_time.as_secs_f64());
         brokers.stop().await;
         Ok(metrics)
@@ -109,12 +109,12 @@ impl Trial<'_> {
 
     /// Runs all rounds with the Java container, which is started and warmed up once. Crashes come last, because a
     /// restarted JVM is no longer warm.
-    pub(super) async fn java_rounds(&self, samples: &mut Vec<Sample>) -> Result<(), Error> {
+    pub(super) async fn run_java_rounds(&self, samples: &mut Vec<Sample>) -> Result<(), Error> {
         let kind = DeploymentKind::JavaContainer;
         let mut brokers = self.start(kind, self.arguments.brokers).await?;
         // A smoke test does not need to wait for the JIT compiler.
         if !self.arguments.quick {
-            self.send(&brokers, Load { warmup: Warmup::Steady, ..self.full_load() }).await?;
+            self.run_send_load(&brokers, Load { warmup: Warmup::Steady, ..self.full_load() }).await?;
         }
         for round in 0..self.arguments.rounds {
             eprintln!("round {} of {}: {}", round + 1, self.arguments.rounds, kind.name());
@@ -131,7 +131,7 @@ impl Trial<'_> {
 
     async fn start(&self, kind: DeploymentKind, brokers: u32) -> Result<Brokers, Error> {
         let Trial { program, class_path, ref ports, .. } = *self;
-        Brokers::start(self.env, &Plan { kind, brokers: brokers as usize, program, class_path, ports }).await
+        Brokers::start(self.env, &DeploymentPlan { kind, brokers: brokers as usize, program, class_path, ports }).await
     }
 
     /// Measures, in this order: increasing loads on all brokers, a light load on the first broker alone, full load, and
@@ -140,17 +140,17 @@ impl Trial<'_> {
     async fn measure_loads(&self, brokers: &Brokers, record: &mut impl FnMut(Step, MetricValues)) -> Result<(), Error> {
         for rate in &self.arguments.rates {
             let load = Load { rate: Some(*rate), ..self.full_load() };
-            record(Step::Rate(*rate), metrics_from_report(&self.send(brokers, load).await?));
+            record(Step::Rate(*rate), metrics_from_report(&self.run_send_load(brokers, load).await?));
         }
         let light = Load { broker: Some("broker-0"), rate: Some(LIGHT_RATE), ..self.full_load() };
-        record(Step::Alone, metrics_from_report(&self.send(brokers, light).await?));
-        record(Step::Full, metrics_from_report(&self.send(brokers, self.full_load()).await?));
+        record(Step::Alone, metrics_from_report(&self.run_send_load(brokers, light).await?));
+        record(Step::Full, metrics_from_report(&self.run_send_load(brokers, self.full_load()).await?));
         let heavy = Load {
             broker: Some("broker-1"),
             duration: light.duration + self.pick_duration(NEIGHBOUR_OVERRUN),
             ..self.full_load()
         };
-        let (beside, saturated) = tokio::join!(self.send(brokers, light), self.send(brokers, heavy));
+        let (beside, saturated) = tokio::join!(self.run_send_load(brokers, light), self.run_send_load(brokers, heavy));
         record(Step::Beside, with_failures_of(metrics_from_report(&beside?), &metrics_from_report(&saturated?)));
         Ok(())
     }
@@ -165,7 +165,7 @@ impl Trial<'_> {
         if self.arguments.quick { quick } else { usual }
     }
 
-    async fn send(&self, brokers: &Brokers, load: Load<'_>) -> Result<Report, Error> {
+    async fn run_send_load(&self, brokers: &Brokers, load: Load<'_>) -> Result<Report, Error> {
         let shared = CommonArguments {
             namesrv: Some(brokers.namesrv.clone()),
             topic: TOPIC.to_owned(),
@@ -221,7 +221,8 @@ impl Trial<'_> {
     }
 
     async fn accepts_sends(&self, target: &TargetQueue) -> bool {
-        let shape = RequestShape { queues: 4, batch: 1, sizes: SIZE, send_time: false };
+        let shape =
+            RequestShape { queue_count: 4, messages_per_request: 1, sizes: SIZE, has_send_time_property: false };
         let builder = RequestBuilder::new("bench-producer", shape, self.env.entropy.next_u64());
         let now = SendTimes { born: Millis(self.env.clock.now_millis()), due_us: 0 };
         let (command, _) = builder.request(0, target, now);

@@ -144,7 +144,8 @@ impl World {
             LinkMessage::Hello(Hello { term, .. }, replica) => {
                 let sender = Sender::new(options, Dialect::Ours, term, now);
                 down.insert(id, Downlink { to: from, sender, unannounced: Some(replica) });
-                let leader_info = term.map(|term| LeaderInfo { term, requests: ([127, 0, 0, 1], options.port).into() });
+                let leader_info =
+                    term.map(|term| LeaderInfo { term, requests: ([127, 0, 0, 1], options.request_port).into() });
                 let welcome = Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign: leader_info };
                 self.send_link_message(broker, (from, id), LinkMessage::Welcome(welcome));
             }
@@ -203,7 +204,7 @@ impl World {
             let (now, running) = (self.clock(broker).steady, self.running_broker(broker));
             let Downlink { to, sender, .. } = running.links.downlinks.get_mut(&id)?;
             let link = (*to, id);
-            if let Some(head) = sender.confirmation(now, &running.links.log) {
+            if let Some(head) = sender.take_confirm_offset_update(now, &running.links.log) {
                 self.send_link_message(broker, link, LinkMessage::Frame(head, Bytes::new()));
                 continue;
             }

@@ -58,7 +58,7 @@ fn dledger_member_offline_longer_than_retention_catches_up() {
             world.describe_members()
         );
         for member in others {
-            world.nodes[member].running.as_mut().unwrap().machine.store.delete_expired();
+            world.nodes[member].running.as_mut().unwrap().machine.store.request_expired_deletion();
             world.turn(member).unwrap();
         }
         world.run_until(world.now + 200).unwrap();

@@ -31,7 +31,7 @@ impl World {
             files.truncate(files.len().saturating_sub(unexpired_files));
             files.iter().for_each(|path| node.disk.set_modified(path, EXPIRED_MILLIS));
             let expired = files.last().map(|path| path.display().to_string());
-            running.machine.store.delete_expired();
+            running.machine.store.request_expired_deletion();
             self.trace(|| format!("the log of n{member} has expired up to {expired:?}"));
             self.schedule_turn(member, 0);
             self.coverage.record("retention runs");

@@ -290,7 +290,7 @@ impl Clients {
     }
 
     /// Records that `broker` has moved a lite topic from the client `former` to the other client, which subscribed at
-    /// step `requested_at`.
+    /// step `last_load_started_at`.
     fn on_takeover(&mut self, broker: BrokerIncarnation, former: usize, topic: usize, requested_at: u64) {
         for delivery in &mut self.unacked {
             let is_affected = (delivery.client, self.messages[delivery.number].topic) == (former, topic);

@@ -131,7 +131,7 @@ fn an_in_flight_message_survives_deletion_of_its_commit_log_file() {
         (0..4).for_each(|_| broker.fill_commit_log_file());
         broker.disk.paths().iter().for_each(|path| broker.disk.set_modified(path, 0));
         for _ in 0..10 {
-            broker.machine.store.delete_expired();
+            broker.machine.store.request_expired_deletion();
             broker.advance(10_000);
         }
         assert_eq!(broker.view().queue_range("T", QueueId(0)).min.0, 1, "nothing pins the file");

@@ -28,7 +28,7 @@ impl World {
         self.coverage.retention_runs += u64::from(!expired.is_empty());
         self.trace(|| format!("{member} deletes its log up to {deletable_end}"));
         if let Some(running) = &mut self.members[member].running {
-            running.machine.store.delete_expired();
+            running.machine.store.request_expired_deletion();
         }
         self.turn(member)
     }

@@ -88,13 +88,13 @@ impl Core {
             PreOnlineQuery::Topics => {
                 let table: TopicConfigAndMapping =
                     json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
-                let raised = self.metadata.topics.restore_from_slave(table.data_version, table.topic_config_table);
-                tracing::info!(broker = %self.turn.identity, raised, "merged the topics of a slave");
+                let changed = self.metadata.topics.restore_from_slave(table.data_version, table.topic_config_table);
+                tracing::info!(broker = %self.turn.identity, changed, "merged the topics of a slave");
             }
             PreOnlineQuery::Groups => {
                 let table = json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
-                let raised = self.metadata.groups.restore_from_slave(table);
-                tracing::info!(broker = %self.turn.identity, raised, "merged the consumer groups of a slave");
+                let changed = self.metadata.groups.restore_from_slave(table);
+                tracing::info!(broker = %self.turn.identity, changed, "merged the consumer groups of a slave");
             }
             PreOnlineQuery::StepDown => {
                 self.pop.receive_handover(&self.ha.group.queried_address, &response.body.to_bytes(), &self.turn)?;
@@ -110,9 +110,9 @@ impl Core {
                 let topics = &self.metadata.topics;
                 let version = *offsets.version();
                 self.pop.record_slave_offsets(&self.ha.group.queried_address, &offsets);
-                let raised =
+                let changed =
                     self.consumption.offsets.merge_from_slave(now, offsets, |topic| topics.get(topic).is_some());
-                tracing::info!(broker = %self.turn.identity, raised, ?version, "merged the consumer offsets of a slave");
+                tracing::info!(broker = %self.turn.identity, changed, ?version, "merged the consumer offsets of a slave");
                 // A slave can receive consumer offsets before the messages that they refer to, so they may be past the
                 // end of the log.
                 if self.ha.group.pre_online.as_ref().is_some_and(|pre_online| pre_online.has_lost_power) {
@@ -135,7 +135,7 @@ impl Leadership {
         if let Some(member) = &self.log.member {
             return member.is_promoting();
         }
-        !self.group.has_epoch && self.group.pre_online.as_ref().is_some_and(PreOnline::is_about_to_lead)
+        !self.group.has_own_epoch && self.group.pre_online.as_ref().is_some_and(PreOnline::is_about_to_lead)
     }
 
     /// Starts a new epoch at `end`, now that the store has been promoted and accepts messages.
@@ -146,7 +146,7 @@ impl Leadership {
         if self.log.member.is_some() {
             return self.log.on_promoted(end);
         }
-        self.group.has_epoch = true;
+        self.group.has_own_epoch = true;
         if let Some(pre_online) = &self.group.pre_online {
             self.group.slaves.reset_to(pre_online.compared_slaves());
         }
@@ -157,7 +157,7 @@ impl Leadership {
     /// this master has stopped waiting and begun to lead. The master must then keep its own epoch, under which it
     /// writes.
     pub(in crate::broker) fn may_adopt_epochs(&self) -> bool {
-        !self.group.has_epoch
+        !self.group.has_own_epoch
     }
 
     /// Returns whether followers may replicate this broker's log.
@@ -211,7 +211,7 @@ impl Leadership {
         group.next_step_at.into_iter().chain(group.stepped_down.map(|stepped_down| stepped_down.until)).min()
     }
 
-    fn build_request(&self, turn: &Turn, query: PreOnlineQuery) -> Command {
+    fn build_pre_online_request(&self, turn: &Turn, query: PreOnlineQuery) -> Command {
         let code = match query {
             PreOnlineQuery::Log => request::GET_BROKER_EPOCH_CACHE,
             PreOnlineQuery::Exchange => request::EXCHANGE_BROKER_HA_INFO,
@@ -233,7 +233,7 @@ impl Leadership {
     /// bytes arrive, so that the master still waits for that slave's whole log after a restart.
     fn record_resync_source(&mut self) {
         if let Some(source) = self.group.pre_online.as_ref().and_then(PreOnline::resync_source)
-            && !self.group.has_epoch
+            && !self.group.has_own_epoch
         {
             self.group.slaves.set_resync_source(source);
         }
@@ -285,9 +285,9 @@ impl Leadership {
     /// Rejects the requests that a pre-online broker must not serve, because other members may have newer state.
     /// `requirement` is the request's category. Sends, sent-back messages (`GiveBack`), locks, reads and consumer
     /// offset requests (`Position`) are rejected. A master also rejects its slaves' metadata fetches (`Source`).
-    pub(in crate::broker) fn check_pre_online(&self, turn: &Turn, needs: Requirement) -> Result<(), Error> {
+    pub(in crate::broker) fn check_pre_online(&self, turn: &Turn, requirement: Requirement) -> Result<(), Error> {
         let Presence::PreOnline { waits_for } = self.presence() else { return Ok(()) };
-        let is_refused = match needs {
+        let is_refused = match requirement {
             Requirement::Write
             | Requirement::GiveBack
             | Requirement::Lock
@@ -316,14 +316,14 @@ pub(in crate::broker) fn advance_pre_online(
     actions: &mut Vec<Action>,
 ) {
     let Some(pre_online) = &mut leadership.group.pre_online else { return leadership.report_divergence(actions) };
-    if pre_online.is_about_to_lead() && leadership.group.has_epoch && leadership.log.epoch_log.is_saved() {
+    if pre_online.is_about_to_lead() && leadership.group.has_own_epoch && leadership.log.epoch_log.is_saved() {
         pre_online.on_started_leading();
     }
     let end = turn.view.log_range().1;
     pre_online.has_timers = turn.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
     // A diverged slave counts as connected: it has compared its log with the master's, and serves the messages that it
     // has.
-    let following = leadership.links.following.is_some() || leadership.links.divergence_reason.is_some();
+    let following = leadership.links.leader_address.is_some() || leadership.links.divergence_reason.is_some();
     let is_slave = turn.identity.id != BrokerId::MASTER;
     let progress = &leadership.log.progress;
     let linked = |member: BrokerId, address: &str| match is_slave {
@@ -335,7 +335,8 @@ pub(in crate::broker) fn advance_pre_online(
             leadership.group.next_step_at = None;
             leadership.group.queried_address.clone_from(&address);
             let waits_for = format!("a response from broker {member} at {address}");
-            let (command, then) = (leadership.build_request(turn, query), AfterCall::PreOnline { request: query });
+            let (command, then) =
+                (leadership.build_pre_online_request(turn, query), AfterCall::PreOnline { request: query });
             actions.push(Action::CallMember { address, command, timeout_millis: RESPONSE_TIMEOUT_MILLIS, then });
             Presence::PreOnline { waits_for }
         }
@@ -419,14 +420,14 @@ impl Leadership {
     pub(crate) fn is_master_available(&self, turn: &Turn) -> bool {
         match turn.config.group.acting_master {
             true => self.group.has_master(),
-            false => self.links.following.is_some(),
+            false => self.links.leader_address.is_some(),
         }
     }
 
     /// Returns the number of live members, including this broker, or `totalReplicas` if no NameServer has reported them
     /// yet.
     pub(crate) fn alive_members(&self, turn: &Turn) -> usize {
-        self.group.alive_members(turn.identity.id).unwrap_or(turn.config.replication.total as usize)
+        self.group.alive_member_count(turn.identity.id).unwrap_or(turn.config.replication.total as usize)
     }
 }
 

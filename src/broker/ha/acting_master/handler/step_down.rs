@@ -49,7 +49,7 @@ impl Core {
         self.ha.group.stepped_down.take_if(|stepped_down| stepped_down.until <= now);
         if self.ha.group.stepped_down.is_some() && self.ha.is_delivering(&self.turn) {
             self.schedule.timers.pause(now);
-            self.transactions.end_round(&self.turn);
+            self.transactions.cancel_round(&self.turn);
             self.pop.cancel_polls(&self.turn, actions);
         }
     }

@@ -145,7 +145,7 @@ pub struct PreOnline {
     is_epoch_saved: Option<bool>,
     /// The members whose metadata and offsets have been merged.
     merged_members: BTreeSet<BrokerId>,
-    current: Option<(BrokerId, Stage)>,
+    current_exchange: Option<(BrokerId, Stage)>,
     is_query_in_flight: bool,
     /// Whether the log contains timer messages, some of which a slave may have delivered.
     pub(super) has_timers: bool,
@@ -157,9 +157,9 @@ pub struct PreOnline {
     failed_members: BTreeSet<BrokerId>,
     failed_last: Option<BrokerId>,
     /// The number of consecutive stalls of the catch-up with each member.
-    stalls: BTreeMap<BrokerId, u32>,
+    stall_counts: BTreeMap<BrokerId, u32>,
     /// The number of step-down requests sent to each member.
-    step_downs: BTreeMap<BrokerId, u32>,
+    step_down_counts: BTreeMap<BrokerId, u32>,
 }
 
 impl PreOnline {
@@ -174,7 +174,7 @@ impl PreOnline {
             compared_members: BTreeSet::new(),
             is_epoch_saved: None,
             merged_members: BTreeSet::new(),
-            current: None,
+            current_exchange: None,
             is_query_in_flight: false,
             has_timers: false,
             has_lost_power: false,
@@ -182,8 +182,8 @@ impl PreOnline {
             last_failure: None,
             failed_members: BTreeSet::new(),
             failed_last: None,
-            stalls: BTreeMap::new(),
-            step_downs: BTreeMap::new(),
+            stall_counts: BTreeMap::new(),
+            step_down_counts: BTreeMap::new(),
         }
     }
 
@@ -212,23 +212,23 @@ impl PreOnline {
         linked: impl Fn(BrokerId, &str) -> bool,
     ) -> Step {
         if members.is_none() && !self.awaited.without_member_group {
-            return self.wait(None, "a NameServer to report the members of the group");
+            return self.wait_step(None, "a NameServer to report the members of the group");
         }
         let until = *self.slave_wait_deadline.get_or_insert(now.plus(SLAVE_WAIT_MILLIS));
-        let members = &self.known_members(now >= until, members);
-        if let Some((member, Stage::CatchUp { until, .. })) = self.current
+        let members = &self.prune_and_list_members(now >= until, members);
+        if let Some((member, Stage::CatchUp { until, .. })) = self.current_exchange
             && end >= until
         {
             self.mark_caught_up(member);
-            self.current = None;
+            self.current_exchange = None;
         }
         let Some((member, address)) = self.next_member(members) else { return self.step_after_last_member(now, until) };
         let member_name = describe_member(member, address);
         if self.is_query_in_flight {
-            return self.wait(None, &format!("a response from {member_name}"));
+            return self.wait_step(None, &format!("a response from {member_name}"));
         }
         if now < self.retry_at {
-            return self.wait(Some(self.retry_at), &member_name);
+            return self.wait_step(Some(self.retry_at), &member_name);
         }
         let first = match (self.is_comparing_logs(), self.awaited.without_member_group) {
             (true, _) => Stage::CompareLog,
@@ -236,7 +236,7 @@ impl PreOnline {
             // A slave that connected by itself already knows the HA address.
             (false, true) => Stage::Topics,
         };
-        let stage = self.current.filter(|(current, _)| *current == member).map_or(first, |(_, stage)| stage);
+        let stage = self.current_exchange.filter(|(current, _)| *current == member).map_or(first, |(_, stage)| stage);
         self.step_with_member(now, (member, address), stage, end, linked(member, address))
     }
 
@@ -256,35 +256,35 @@ impl PreOnline {
             {
                 let since = if end > previous_end { now } else { since };
                 if end > previous_end && previous_end.0 >= 0 {
-                    self.stalls.remove(&member);
+                    self.stall_counts.remove(&member);
                 }
                 if end.0 > 0 {
                     self.choose_resync_source(member);
                 }
-                self.current = Some((member, Stage::CatchUp { until, end, since }));
+                self.current_exchange = Some((member, Stage::CatchUp { until, end, since }));
                 let waits_for = format!("the missing part of the commit log from {member_name}, {} bytes", until - end);
-                return self.wait(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
+                return self.wait_step(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
             }
             Stage::CatchUp { .. } => {
                 self.on_stall(member);
-                self.fail(now, format!("replication made no progress for {} s", LINK_TIMEOUT_MILLIS / 1_000));
-                return self.wait(Some(self.retry_at), &member_name);
+                self.record_failure(now, format!("replication made no progress for {} s", LINK_TIMEOUT_MILLIS / 1_000));
+                return self.wait_step(Some(self.retry_at), &member_name);
             }
             Stage::AwaitLink { .. } if is_linked => match self.own_id {
                 BrokerId::MASTER => Stage::Topics,
                 _ => return Step::Online,
             },
             Stage::AwaitLink { since } if now.since(since) >= LINK_TIMEOUT_MILLIS => {
-                self.fail(now, format!("no replication link after {} s", LINK_TIMEOUT_MILLIS / 1_000));
-                return self.wait(Some(self.retry_at), &member_name);
+                self.record_failure(now, format!("no replication link after {} s", LINK_TIMEOUT_MILLIS / 1_000));
+                return self.wait_step(Some(self.retry_at), &member_name);
             }
             Stage::AwaitLink { since } => {
                 let waits_for = format!("a replication link between this broker and {member_name}");
-                return self.wait(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
+                return self.wait_step(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
             }
             stage => stage,
         };
-        self.current = Some((member, stage));
+        self.current_exchange = Some((member, stage));
         self.is_query_in_flight = true;
         let query = match stage {
             Stage::CompareLog | Stage::CatchUp { .. } => PreOnlineQuery::Log,
@@ -302,7 +302,7 @@ impl PreOnline {
     /// Returns the members that the NameServers report, plus the slaves that connected by themselves. After the
     /// deadline, an unreported slave whose request failed is dropped, because it may never return. It is kept if a
     /// resync may need it.
-    fn known_members(&mut self, is_past_deadline: bool, reported: Option<&Members>) -> Members {
+    fn prune_and_list_members(&mut self, is_past_deadline: bool, reported: Option<&Members>) -> Members {
         let reported = reported.cloned().unwrap_or_default().0;
         if is_past_deadline && !self.is_query_in_flight {
             let SlavesFile { needs_resync, source, .. } = self.awaited.slaves;
@@ -320,12 +320,12 @@ impl PreOnline {
     /// possible cause is that the member's log starts after the end of the local log. The member keeps the messages
     /// that this master lacks.
     fn on_stall(&mut self, member: BrokerId) {
-        let stalls = self.stalls.entry(member).or_default();
+        let stalls = self.stall_counts.entry(member).or_default();
         *stalls += 1;
         if *stalls < STALLS_MAX {
             return;
         }
-        self.stalls.remove(&member);
+        self.stall_counts.remove(&member);
         if self.awaited.slaves.needs_resync {
             tracing::warn!(
                 member = member.0,
@@ -366,14 +366,16 @@ impl PreOnline {
     pub fn needs_source_log(&self) -> bool {
         let SlavesFile { needs_resync, source, .. } = self.awaited.slaves;
         let may_be_source = |member: BrokerId| source.is_none_or(|source| source == member);
-        needs_resync && self.is_comparing_logs() && self.current.is_some_and(|(member, _)| may_be_source(member))
+        needs_resync
+            && self.is_comparing_logs()
+            && self.current_exchange.is_some_and(|(member, _)| may_be_source(member))
     }
 
     /// Handles the result of the last query. For [`PreOnlineQuery::Log`], `Ok(Some(end))` means that the local log must
     /// catch up to `end`.
     pub fn on_response(&mut self, now: Moment, result: Result<Option<PhysicalOffset>, String>) {
         self.is_query_in_flight = false;
-        let Some((member, stage)) = self.current else { return };
+        let Some((member, stage)) = self.current_exchange else { return };
         match (result, stage) {
             (Err(reason), _) => {
                 if self.needs_source_log() && self.last_failure.as_ref() != Some(&reason) {
@@ -383,33 +385,36 @@ impl PreOnline {
                         "this master must resync but cannot replicate from a slave; retrying"
                     );
                 }
-                self.fail(now, reason);
+                self.record_failure(now, reason);
             }
             (Ok(Some(until)), Stage::CompareLog) => {
-                self.current = Some((member, Stage::CatchUp { until, end: PhysicalOffset(-1), since: now }));
+                self.current_exchange = Some((member, Stage::CatchUp { until, end: PhysicalOffset(-1), since: now }));
             }
             (Ok(_), Stage::CompareLog | Stage::CatchUp { .. }) => {
                 self.mark_caught_up(member);
-                self.current = None;
+                self.current_exchange = None;
                 self.last_failure = None;
             }
             (Ok(_), Stage::ExchangeHaInfo | Stage::AwaitLink { .. }) => {
-                self.current = Some((member, Stage::AwaitLink { since: now }));
+                self.current_exchange = Some((member, Stage::AwaitLink { since: now }));
             }
-            (Ok(_), Stage::Topics) => self.current = Some((member, Stage::Groups)),
+            (Ok(_), Stage::Topics) => self.current_exchange = Some((member, Stage::Groups)),
             // If the NameServers do not report the members, no slave is an acting master, so none has to step down.
             (Ok(_), Stage::Groups)
-                if !self.awaited.without_member_group && self.step_downs.get(&member) != Some(&STEP_DOWNS_MAX) =>
+                if !self.awaited.without_member_group
+                    && self.step_down_counts.get(&member) != Some(&STEP_DOWNS_MAX) =>
             {
-                *self.step_downs.entry(member).or_default() += 1;
-                self.current = Some((member, Stage::StepDown));
+                *self.step_down_counts.entry(member).or_default() += 1;
+                self.current_exchange = Some((member, Stage::StepDown));
             }
-            (Ok(_), Stage::Groups | Stage::StepDown) => self.current = Some((member, Stage::DelayOffsets)),
-            (Ok(_), Stage::DelayOffsets) if self.has_timers => self.current = Some((member, Stage::Timers)),
-            (Ok(_), Stage::DelayOffsets | Stage::Timers) => self.current = Some((member, Stage::ConsumerOffsets)),
+            (Ok(_), Stage::Groups | Stage::StepDown) => self.current_exchange = Some((member, Stage::DelayOffsets)),
+            (Ok(_), Stage::DelayOffsets) if self.has_timers => self.current_exchange = Some((member, Stage::Timers)),
+            (Ok(_), Stage::DelayOffsets | Stage::Timers) => {
+                self.current_exchange = Some((member, Stage::ConsumerOffsets))
+            }
             (Ok(_), Stage::ConsumerOffsets) => {
                 self.merged_members.insert(member);
-                self.current = None;
+                self.current_exchange = None;
                 self.last_failure = None;
             }
         }
@@ -444,9 +449,9 @@ impl PreOnline {
         if self.is_epoch_saved.is_none() {
             let SlavesFile { ids, needs_resync, source } = &self.awaited.slaves;
             match source {
-                None if *needs_resync => return self.wait(None, "a slave to resync the commit log from"),
+                None if *needs_resync => return self.wait_step(None, "a slave to resync the commit log from"),
                 Some(source) if !self.compared_members.contains(source) => {
-                    return self.wait(
+                    return self.wait_step(
                         None,
                         &format!("broker {source}, from which it has begun to resync. {CHANGE_SOURCE_HINT}"),
                     );
@@ -455,12 +460,12 @@ impl PreOnline {
             }
             if let Some(slave) = ids.difference(&self.compared_members).next().filter(|_| now < slave_wait_deadline) {
                 return self
-                    .wait(Some(slave_wait_deadline), &format!("broker {slave}, a previous slave of this master"));
+                    .wait_step(Some(slave_wait_deadline), &format!("broker {slave}, a previous slave of this master"));
             }
             self.is_epoch_saved = Some(false);
             return Step::Lead;
         }
-        self.wait(None, "its epoch to be saved to disk")
+        self.wait_step(None, "its epoch to be saved to disk")
     }
 
     /// Returns the next member to contact. A master contacts every other member, and a slave only its master.
@@ -482,14 +487,14 @@ impl PreOnline {
         found.map(|(id, address)| (*id, address.as_str()))
     }
 
-    fn fail(&mut self, now: Moment, reason: String) {
-        self.failed_last = self.current.take().map(|(member, _)| member);
+    fn record_failure(&mut self, now: Moment, reason: String) {
+        self.failed_last = self.current_exchange.take().map(|(member, _)| member);
         self.failed_members.extend(self.failed_last);
         self.retry_at = now.plus(RETRY_MILLIS);
         self.last_failure = Some(reason);
     }
 
-    fn wait(&self, until: Option<Moment>, waits_for: &str) -> Step {
+    fn wait_step(&self, until: Option<Moment>, waits_for: &str) -> Step {
         let failure = self.last_failure.as_deref().map(|failure| format!(" ({failure})")).unwrap_or_default();
         Step::Wait { until, waits_for: format!("{waits_for}{failure}") }
     }

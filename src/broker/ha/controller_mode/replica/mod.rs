@@ -35,17 +35,17 @@ const SHUTDOWN_TIMEOUT_MILLIS: i64 = 2_000;
 
 /// The state of the broker that a replica bases its decisions on.
 pub(super) struct BrokerState<'a> {
-    pub ends: LogEnds,
+    pub log_ends: LogEnds,
     /// The offset up to which the log is as durable as `flushDiskType` requires.
-    pub durable: PhysicalOffset,
+    pub durable_offset: PhysicalOffset,
     /// The epoch of the last byte in the log.
     pub last_epoch: Term,
     /// The newest epoch in the epoch file.
     pub newest_epoch: Term,
     pub epochs_saved: bool,
     pub has_disk_space: bool,
-    pub is_linked: bool,
-    pub links: &'a [SlaveLink],
+    pub is_linked_to_master: bool,
+    pub slave_links: &'a [SlaveLink],
     pub has_waiting_producers: bool,
     /// Whether the slaves have fetched the final metadata of this master during a handover.
     pub metadata_replicated: bool,
@@ -62,7 +62,7 @@ enum RoleState {
 #[derive(Debug, Default)]
 struct Slave {
     /// The master's HA address, and whether the master is a Java broker.
-    source: Option<(String, bool)>,
+    ha_source: Option<(String, bool)>,
     /// When to request the HA address if there is no link. `None` while a request is in flight.
     next_query_at: Option<Moment>,
     is_linked: bool,
@@ -92,7 +92,7 @@ pub struct Replica {
     /// incarnation may have given.
     has_promised: bool,
     /// The confirm offset, up to which consumers may read the log.
-    confirmed: PhysicalOffset,
+    confirm_offset: PhysicalOffset,
     /// The flushed offset, and since when later data has been waiting to be flushed.
     flush_progress: (PhysicalOffset, Moment),
     /// The latest time to stop, once a shutdown has begun.
@@ -123,7 +123,7 @@ impl Replica {
             has_had_role: false,
             last_unusable_epoch: Term(0),
             suspects_log_loss,
-            confirmed: PhysicalOffset(0),
+            confirm_offset: PhysicalOffset(0),
             flush_progress: (PhysicalOffset(0), now),
             shutdown_deadline: None,
         }
@@ -135,35 +135,35 @@ impl Replica {
     }
 
     pub(super) fn tick(&mut self, broker_state: &BrokerState<'_>, effects: &mut Vec<Effect>) {
-        let (now, is_disk_stalled) = (self.now, self.check_disk_stall(broker_state.ends, effects));
+        let (now, is_disk_stalled) = (self.now, self.check_disk_stall(broker_state.log_ends, effects));
         if let RoleState::Master(master) = &mut self.role_state {
             // Only under a Java Controller does the master decide this itself. The mqcontainer Controller knows whether
             // another replica is healthier, and requests the handover.
-            if is_disk_stalled && self.session.is_java() && !master.set.agreed().is_empty() {
-                master.hand_over(now);
+            if is_disk_stalled && self.session.is_java() && !master.sync_state.agreed().is_empty() {
+                master.begin_handover(now);
             }
             master.tick(now, broker_state, &self.session, effects);
             if master.phase == Phase::Leading {
                 // Slaves may flush before their master does. The master could then crash and be re-elected without its
                 // unflushed data, so confirm only what is durable here.
-                let replicated_to_all = master.set.confirmed().min(broker_state.durable);
-                self.confirmed = if self.mode.all_ack { replicated_to_all } else { broker_state.ends.written };
+                let replicated_to_all = master.sync_state.confirm_offset().min(broker_state.durable_offset);
+                self.confirm_offset = if self.mode.all_ack { replicated_to_all } else { broker_state.log_ends.written };
             }
-            if master.has_handed_over(now, broker_state) {
+            if master.is_ready_to_resign(now, broker_state) {
                 self.enter_role(RoleState::Waiting, effects);
             }
         }
-        self.find_master(broker_state.is_linked, effects);
-        let has_caught_up = matches!(self.role_state, RoleState::Slave(Slave { master_end: Some(end), .. }) if broker_state.durable >= end);
+        self.request_ha_address_if_due(broker_state.is_linked_to_master, effects);
+        let has_caught_up = matches!(self.role_state, RoleState::Slave(Slave { master_end: Some(end), .. }) if broker_state.durable_offset >= end);
         if self.suspects_log_loss && (has_caught_up || self.is_leading()) {
             self.suspects_log_loss = false;
             effects.push(Effect::Save(ReplicaFile::LogLossMarker, None));
         }
-        let heartbeat = self.heartbeat(broker_state, is_disk_stalled || !broker_state.has_disk_space);
+        let heartbeat = self.prepare_heartbeat(broker_state, is_disk_stalled || !broker_state.has_disk_space);
         self.session.tick(now, heartbeat, effects);
     }
 
-    fn heartbeat(&mut self, broker_state: &BrokerState<'_>, is_disk_unhealthy: bool) -> Heartbeat {
+    fn prepare_heartbeat(&mut self, broker_state: &BrokerState<'_>, is_disk_unhealthy: bool) -> Heartbeat {
         let (Term(epoch), is_master) = (self.term(), self.as_master().is_some());
         self.last_unusable_epoch = self.last_unusable_epoch.max(if is_master {
             Term(epoch - 1)
@@ -181,8 +181,8 @@ impl Replica {
         };
         Heartbeat {
             report,
-            log: LogEnd { epoch: broker_state.last_epoch, end: broker_state.ends.written },
-            confirmed: self.confirmed.min(broker_state.ends.written),
+            log_end: LogEnd { epoch: broker_state.last_epoch, end: broker_state.log_ends.written },
+            confirm_offset: self.confirm_offset.min(broker_state.log_ends.written),
             has_resigned: self.is_assigned_master() && !is_master,
             lacks_master: self.assignment.is_some() && self.assigned_master().is_none(),
         }
@@ -202,7 +202,7 @@ impl Replica {
             || matches!(self.phase(), Some(Phase::SavingEpoch(since)) if self.now.since(since) > timeout)
     }
 
-    fn find_master(&mut self, is_linked: bool, effects: &mut Vec<Effect>) {
+    fn request_ha_address_if_due(&mut self, is_linked: bool, effects: &mut Vec<Effect>) {
         let RoleState::Slave(slave) = &mut self.role_state else { return };
         slave.is_linked = is_linked;
         if slave.next_query_at.take_if(|at| !is_linked && self.now >= *at).is_some()
@@ -216,7 +216,7 @@ impl Replica {
 
     fn greeting(&self, promise: bool) -> ReplicaGreeting<'_> {
         let broker_id = self.id().unwrap_or_default();
-        let releases = self.as_master().is_some_and(|master| master.releases_promises(self.now));
+        let releases = self.as_master().is_some_and(|master| master.may_release_promises(self.now));
         ReplicaGreeting { broker_id, master_epoch: self.term().0, address: Some(&self.address), promise, releases }
     }
 
@@ -307,7 +307,7 @@ impl Replica {
                     self.promised_until = self.now;
                 }
                 if source.is_some() {
-                    slave.source = source;
+                    slave.ha_source = source;
                     effects.push(Effect::Follow);
                 }
             }
@@ -354,7 +354,7 @@ impl Replica {
             effects.push(Effect::StepDown { term: self.term(), has_led: self.is_leading() });
         }
         self.has_had_role |= matches!(role_state, RoleState::Slave(_));
-        (self.role_state, self.confirmed) = (role_state, PhysicalOffset(0));
+        (self.role_state, self.confirm_offset) = (role_state, PhysicalOffset(0));
         effects.push(Effect::Follow);
     }
 
@@ -362,7 +362,7 @@ impl Replica {
     pub(super) fn begin_shutdown(&mut self) {
         self.shutdown_deadline.get_or_insert(self.now.plus(SHUTDOWN_TIMEOUT_MILLIS));
         if let RoleState::Master(master) = &mut self.role_state {
-            master.hand_over(self.now);
+            master.begin_handover(self.now);
         }
     }
 
@@ -405,7 +405,7 @@ impl Replica {
 
     /// Sets the master's confirm offset, up to which consumers may read the log.
     pub(super) fn set_confirm_offset(&mut self, end: PhysicalOffset) {
-        self.confirmed = end;
+        self.confirm_offset = end;
     }
 
     pub(in crate::broker) fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {

@@ -73,7 +73,7 @@ impl Replica {
 
     /// Returns the addresses of this slave's master. They are empty until the master has reported its HA address.
     pub(crate) fn master(&self) -> Upstream {
-        let RoleState::Slave(Slave { source: Some((ha_address, _)), .. }) = &self.role_state else {
+        let RoleState::Slave(Slave { ha_source: Some((ha_address, _)), .. }) = &self.role_state else {
             return Upstream::default();
         };
         let address = self.assigned_master().map(|(_, address)| address.to_string());
@@ -84,10 +84,10 @@ impl Replica {
     pub(in crate::broker) fn replication_state(&self) -> ControllerModeState {
         ControllerModeState {
             id: self.id().unwrap_or_default(),
-            confirmed: self.confirmed,
+            confirmed: self.confirm_offset,
             is_learner: self.mode.is_learner,
-            knows_master: matches!(self.role_state, RoleState::Slave(Slave { source: Some(_), .. })),
-            master_is_java: matches!(self.role_state, RoleState::Slave(Slave { source: Some((_, true)), .. })),
+            knows_master: matches!(self.role_state, RoleState::Slave(Slave { ha_source: Some(_), .. })),
+            master_is_java: matches!(self.role_state, RoleState::Slave(Slave { ha_source: Some((_, true)), .. })),
         }
     }
 
@@ -99,7 +99,7 @@ impl Replica {
         waits_for_store: bool,
     ) -> Result<usize, NotEnoughReplicas> {
         let Some(master) = self.as_master().filter(|_| waits_for_store) else { return Ok(0) };
-        let in_sync = master.set.agreed().len() + 1;
+        let in_sync = master.sync_state.agreed().len() + 1;
         if in_sync < self.min_in_sync {
             return Err(NotEnoughReplicas { in_sync, needed: self.min_in_sync });
         }
@@ -109,10 +109,10 @@ impl Replica {
     /// Returns the offset up to which at least `slaves` slaves of the SyncStateSet have the log, or `None` if this
     /// replica is not the master.
     pub(in crate::broker) fn offset_replicated_to(&self, slaves: usize) -> Option<PhysicalOffset> {
-        let set = &self.as_master()?.set;
+        let set = &self.as_master()?.sync_state;
         Some(match slaves {
             0 => PhysicalOffset(i64::MAX),
-            ALL_IN_SYNC_STATE_SET => set.confirmed(),
+            ALL_IN_SYNC_STATE_SET => set.confirm_offset(),
             slaves => set.offset_replicated_to(slaves),
         })
     }
@@ -131,11 +131,11 @@ impl Replica {
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
         let mut sync_state_set: ReplicaIds = match self.as_master() {
-            Some(master) => master.set.agreed().iter().copied().chain(self.id()).collect(),
+            Some(master) => master.sync_state.agreed().iter().copied().chain(self.id()).collect(),
             None => self
                 .assignment
                 .iter()
-                .flat_map(|assignment| &assignment.set.sync_state_set)
+                .flat_map(|assignment| &assignment.sync_state_set.sync_state_set)
                 .copied()
                 .map(BrokerId)
                 .collect(),

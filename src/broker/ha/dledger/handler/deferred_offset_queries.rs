@@ -38,7 +38,7 @@ impl Core {
     }
 
     fn search_action(&self, search: OffsetSearch) -> Action {
-        match lite::handler::admin::is_bound(&self.metadata, &search.group, &search.topic) {
+        match lite::handler::admin::consumes_lite_topics(&self.metadata, &search.group, &search.topic) {
             true => lite::handler::admin::reset_scan(search),
             false => Action::FindOffsets { search: Box::new(search) },
         }
@@ -95,13 +95,13 @@ pub(crate) fn must_defer_query(
     consumption: &Consumption,
     leadership: &Leadership,
     turn: &Turn,
-    needs: Requirement,
+    requirement: Requirement,
     command: &Command,
 ) -> bool {
     if !turn.config.is_elected() {
         return false;
     }
-    let needs_max_offset = match needs {
+    let needs_max_offset = match requirement {
         Requirement::Ends => true,
         Requirement::Position => QueryConsumerOffsetRequest::decode(&command.ext).is_ok_and(|header| {
             consumption.offsets.get(header.topic, header.consumer_group, header.queue_id).is_none()

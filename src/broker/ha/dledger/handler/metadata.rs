@@ -124,7 +124,7 @@ impl Core {
             if is_pending {
                 self.metadata.uncommitted.pending.pop_front();
             }
-            let Some((end, change)) = read_change(&self.turn, *start, bytes) else { continue };
+            let Some((end, change)) = parse_change(&self.turn, *start, bytes) else { continue };
             let deleted_topic = change.deleted_topic().cloned();
             commit_change(&mut self.metadata, now, (*start, end), change, is_pending);
             if let Some(topic) = deleted_topic {
@@ -150,7 +150,7 @@ impl Core {
             if apply_offsets(&mut self.consumption, &self.ha, &self.turn, *start, bytes) {
                 continue;
             }
-            let Some((_, change)) = read_change(&self.turn, *start, bytes) else { continue };
+            let Some((_, change)) = parse_change(&self.turn, *start, bytes) else { continue };
             if let Some(topic) = change.deleted_topic() {
                 // The old leader may have stored messages for a topic of the same name since then, and they were
                 // counted in the queue that is about to be removed.
@@ -277,8 +277,8 @@ pub(in crate::broker) fn append_metadata_changes(
 }
 
 /// Undoes pending changes, newest first, until only `down_to` remain.
-fn undo_changes(catalogue: &mut Catalogue, now: Millis, down_to: usize) {
-    while catalogue.uncommitted.pending.len() > down_to {
+fn undo_changes(catalogue: &mut Catalogue, now: Millis, remaining_count: usize) {
+    while catalogue.uncommitted.pending.len() > remaining_count {
         let Some(pending) = catalogue.uncommitted.pending.pop_back() else { return };
         if let Some(topic) = pending.deleted_topic {
             catalogue.uncommitted.being_deleted.remove(&topic);
@@ -318,7 +318,7 @@ fn commit_change(
     }
 }
 
-fn read_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, MetadataChange)> {
+fn parse_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, MetadataChange)> {
     let record = RecordView::parse(bytes, BodyCrc::Trust).ok()?;
     let end = start + i64::try_from(record.bytes.len()).unwrap_or(0);
     match MetadataChange::from_body(record.body) {
@@ -410,7 +410,7 @@ pub(in crate::broker) fn replay_metadata(
         if apply_offsets(consumption, leadership, turn, start, &record) {
             continue;
         }
-        let Some((end, change)) = read_change(turn, start, &record) else { continue };
+        let Some((end, change)) = parse_change(turn, start, &record) else { continue };
         if let Some(topic) = change.deleted_topic() {
             consumption.offsets.on_topic_deleted(now, start, topic);
         }

@@ -36,7 +36,7 @@ use crate::raft::Event;
 use crate::replication::progress::{Replica, SessionId};
 use crate::store::{Append, AppendError, Appended};
 
-pub(in crate::broker) fn member_of(replica: Replica) -> Option<MemberId> {
+pub(in crate::broker) fn dledger_member_id(replica: Replica) -> Option<MemberId> {
     let Replica::Broker(BrokerId(id)) = replica else { return None };
     u32::try_from(id - 1).ok().map(MemberId)
 }
@@ -61,7 +61,7 @@ impl Core {
     }
 
     /// Passes an event to the Raft member and applies the resulting effects.
-    pub(in crate::broker) fn raft_event(&mut self, now: Millis, event: Event, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn handle_raft_event(&mut self, now: Millis, event: Event, actions: &mut Vec<Action>) {
         let (extent, mut effects) = (extent(&self.turn), Vec::new());
         self.ha.log.handle_event(extent, event, &mut effects);
         self.apply_quorum_effects(now, effects, actions);
@@ -96,7 +96,7 @@ impl Core {
                 Effect::Follows { term, leader } => {
                     let leader_name = leader.map(|leader| leader.to_string());
                     tracing::info!(broker = %self.turn.identity, %term, leader = ?leader_name, "now a follower");
-                    self.ha.links.following = None;
+                    self.ha.links.leader_address = None;
                     actions.push(Action::FollowMember { term, leader, request_address: None });
                 }
                 Effect::Mark { term, text } => actions.push(append_marker_action(&self.turn, term, text)),
@@ -119,7 +119,7 @@ impl Core {
     ) {
         actions.push(Action::BecomeFollower);
         discard_pending_changes(&mut self.metadata, now);
-        self.fail_waiters(&self.ha.not_leader_error(&self.turn), actions);
+        self.fail_durability_waiters(&self.ha.not_leader_error(&self.turn), actions);
         if !has_led {
             return;
         }
@@ -129,7 +129,7 @@ impl Core {
             }
             None => tracing::warn!(broker = %self.turn.identity, %term, "stepped down as leader"),
         }
-        self.release_waiters(actions);
+        self.release_watches_and_pulls(actions);
         self.consumption.offsets.set_change_logging(false);
         self.pop.stop_service(&self.turn, actions);
         self.clients.locks.clear();
@@ -175,8 +175,8 @@ impl Core {
         term: Option<Term>,
         actions: &mut Vec<Action>,
     ) {
-        if let (Some(member), Some(term)) = (member_of(replica), term) {
-            self.raft_event(now, Event::LinkOpened { member, term }, actions);
+        if let (Some(member), Some(term)) = (dledger_member_id(replica), term) {
+            self.handle_raft_event(now, Event::LinkOpened { member, term }, actions);
         }
     }
 
@@ -191,7 +191,7 @@ impl Core {
         if let Some(replica) = &mut self.ha.replica {
             replica.on_log_compared(term, end);
         }
-        self.raft_event(now, Event::Following { term, end }, actions);
+        self.handle_raft_event(now, Event::Following { term, end }, actions);
     }
 
     /// Passes the offset that a follower has acknowledged to Raft.
@@ -199,9 +199,9 @@ impl Core {
         // Only the follower's newest link counts. Reports that still arrive on an older link may be outdated.
         let newest = self.ha.log.progress.newest_session_of_replica(session).filter(|(newest, _)| *newest == session);
         let Some((_, session)) = newest else { return };
-        let (Some(member), Some(term)) = (member_of(session.replica), session.term) else { return };
+        let (Some(member), Some(term)) = (dledger_member_id(session.replica), session.term) else { return };
         let event = Event::Matched { member, term, end: session.acknowledged };
-        self.raft_event(now, event, actions);
+        self.handle_raft_event(now, event, actions);
     }
 
     /// Notifies Raft that the whole local log matches that of the leader of `link_term`.
@@ -214,7 +214,7 @@ impl Core {
         let end = self.turn.view.log_range().1;
         let (Some(member), Some(term)) = (&self.ha.log.member, link_term) else { return };
         let event = Event::Matched { member: member.me(), term, end };
-        self.raft_event(now, event, actions);
+        self.handle_raft_event(now, event, actions);
     }
 
     /// Handles the commit of everything before `end`.
@@ -236,7 +236,7 @@ impl Core {
         let refused = |reason: String| Error::ConfigForbidden { reason: format!("dLegerPeers: {reason}") };
         let Some(change) = member.next_voter_change(config).map_err(refused)? else { return Ok(()) };
         tracing::info!(broker = %self.turn.identity, ?change, "changing the members of the group at an operator's request");
-        self.raft_event(now, Event::Change { change }, actions);
+        self.handle_raft_event(now, Event::Change { change }, actions);
         Ok(())
     }
 }
@@ -324,9 +324,9 @@ pub(in crate::broker) fn check_leadership(
     leadership: &Leadership,
     responses: &PendingResponses,
     turn: &Turn,
-    needs: Requirement,
+    requirement: Requirement,
 ) -> Result<(), Error> {
-    if !matches!(needs, Requirement::Write | Requirement::GiveBack | Requirement::Tables | Requirement::Lock) {
+    if !matches!(requirement, Requirement::Write | Requirement::GiveBack | Requirement::Tables | Requirement::Lock) {
         return Ok(());
     }
     if leadership.is_fenced(turn) {
@@ -337,7 +337,7 @@ pub(in crate::broker) fn check_leadership(
         return Err(leadership.not_leader_error(turn));
     }
     let is_full = responses.waiters.len() >= PENDING_MAX || catalogue.uncommitted.is_full();
-    if is_full && needs != Requirement::Lock {
+    if is_full && requirement != Requirement::Lock {
         let reason =
             format!("{PENDING_MAX} messages or metadata changes are waiting to be committed by the group, try again");
         return Err(Error::Busy { reason });

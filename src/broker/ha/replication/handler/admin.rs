@@ -59,7 +59,7 @@ impl Leadership {
     pub(crate) fn reset_master_flush_offset(&mut self, turn: &Turn, command: &Command) -> Result<Command, Error> {
         let header = ResetMasterFlushOffsetRequest::decode(&command.ext)?;
         if turn.role == Role::Slave {
-            self.links.master_flushed = header.master_flush_offset;
+            self.links.master_flush_offset = header.master_flush_offset;
         }
         Ok(ok())
     }
@@ -101,13 +101,13 @@ impl Leadership {
         HaRuntimeInfo {
             master: false,
             ha_client_runtime_info: HaClientRuntimeInfo {
-                master_addr: self.links.following.clone(),
-                transferred_byte_in_second: self.links.rate.per_second(turn.time.steady).cast_signed(),
+                master_addr: self.links.leader_address.clone(),
+                transferred_byte_in_second: self.links.receive_rate.per_second(turn.time.steady).cast_signed(),
                 max_offset: end.0,
                 last_read_timestamp: self.links.last_contact.0,
                 last_write_timestamp: self.links.last_contact.0,
-                master_flush_offset: self.links.master_flushed.0,
-                activated: self.links.following.is_some(),
+                master_flush_offset: self.links.master_flush_offset.0,
+                activated: self.links.leader_address.is_some(),
             },
             ..HaRuntimeInfo::default()
         }

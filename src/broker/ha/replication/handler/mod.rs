@@ -32,7 +32,7 @@ use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::GroupState;
 use crate::broker::ha::dledger::Member;
-use crate::broker::ha::dledger::handler::member_of;
+use crate::broker::ha::dledger::handler::dledger_member_id;
 use crate::broker::ha::member_group::{Members, follower_id};
 use crate::broker::ha::replication::divergence::DivergenceDetector;
 use crate::broker::pull::handler::on_master_online;
@@ -79,17 +79,19 @@ impl Core {
                 }
             }
             // Reconnection is retried many times, so log above debug level only when an established link is lost.
-            LinkEvent::LeaderDisconnected { leader, reason, leader_changed } => match self.ha.links.following.take() {
-                Some(_) if leader_changed || self.ha.links.shutdown_deadline.is_some() => {
-                    tracing::info!(broker = %self.turn.identity, leader, reason, "stopped replicating from the leader");
+            LinkEvent::LeaderDisconnected { leader, reason, leader_changed } => {
+                match self.ha.links.leader_address.take() {
+                    Some(_) if leader_changed || self.ha.links.shutdown_deadline.is_some() => {
+                        tracing::info!(broker = %self.turn.identity, leader, reason, "stopped replicating from the leader");
+                    }
+                    Some(_) => {
+                        tracing::warn!(broker = %self.turn.identity, leader, reason, "lost the replication link to the leader")
+                    }
+                    None => {
+                        tracing::debug!(broker = %self.turn.identity, leader, reason, "cannot replicate from the leader yet")
+                    }
                 }
-                Some(_) => {
-                    tracing::warn!(broker = %self.turn.identity, leader, reason, "lost the replication link to the leader")
-                }
-                None => {
-                    tracing::debug!(broker = %self.turn.identity, leader, reason, "cannot replicate from the leader yet")
-                }
-            },
+            }
             LinkEvent::AdoptEpochs { term, .. } if !self.ha.is_following_in(term) => {}
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
                 self.ha.queue_ends.on_epochs_adopted(&self.turn, self.ha.log.epoch_log.epochs(), &epochs, actions);
@@ -101,7 +103,7 @@ impl Core {
                 self.ha.on_log_expired(&self.turn, first)
             }
             LinkEvent::LogGap { term, leader_start: first } => {
-                self.raft_event(now, raft::Event::LogGap { term, leader_start: first }, actions);
+                self.handle_raft_event(now, raft::Event::LogGap { term, leader_start: first }, actions);
             }
             LinkEvent::LogsCompared { term, end } => self.on_log_compared(now, term, end, actions),
             LinkEvent::AdoptEpochs { .. } => {
@@ -110,7 +112,7 @@ impl Core {
             LinkEvent::Heartbeat => self.ha.on_logs_match(now),
             LinkEvent::Received { bytes, term, .. } => {
                 self.ha.on_logs_match(now);
-                self.ha.links.rate.add(self.turn.time.steady, bytes.len());
+                self.ha.links.receive_rate.add(self.turn.time.steady, bytes.len());
                 self.on_log_verified(now, term, actions);
             }
             LinkEvent::Truncate { to, .. } => {
@@ -147,7 +149,7 @@ impl Core {
 impl Leadership {
     fn on_following(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
         tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
-        self.links.following = Some(leader);
+        self.links.leader_address = Some(leader);
         // At this point, a Java master has not sent anything that shows whether the logs match.
         self.links.logs_match = dialect == Dialect::Ours;
         if self.links.logs_match {
@@ -207,7 +209,7 @@ impl Leadership {
     /// Returns how many bytes each follower is behind, keyed by its `broker_id` or host.
     pub(crate) fn replica_lags(&self, turn: &Turn) -> BTreeMap<String, i64> {
         let (first, end) = turn.view.log_range();
-        let name = |replica: Replica| match (&self.log.member, member_of(replica)) {
+        let name = |replica: Replica| match (&self.log.member, dledger_member_id(replica)) {
             // DLedger members are identified by their member numbers, as in the configuration.
             (Some(_), Some(member)) => member.0.to_string(),
             _ => replica.name(),
@@ -229,7 +231,7 @@ impl Leadership {
     /// Returns whether this broker is currently replicating from another one.
     #[must_use]
     pub fn is_following(&self) -> bool {
-        self.links.following.is_some()
+        self.links.leader_address.is_some()
     }
 
     /// Returns whether data of this epoch may be appended. The leader must have announced the epoch before, so that it
@@ -249,7 +251,7 @@ impl Leadership {
             FlushDiskType::Async => end,
         };
         LogState {
-            first: turn.view.log_range().0,
+            min_offset: turn.view.log_range().0,
             end,
             durable,
             segment_bytes: turn.view.segment_bytes(),
@@ -258,7 +260,7 @@ impl Leadership {
             rejected_frames,
             leader_contacts: self
                 .links
-                .following
+                .leader_address
                 .as_ref()
                 .filter(|_| self.links.logs_match)
                 .map(|_| self.links.contact_count),
@@ -293,7 +295,7 @@ impl Leadership {
     /// connect.
     #[must_use]
     pub fn awaits_other_replicas(&self) -> bool {
-        self.divergence.expects_others()
+        self.divergence.is_awaiting_members()
     }
 
     /// Records the handshake of a slave that has connected to the HA port and is not replicating yet.
@@ -318,7 +320,7 @@ impl Leadership {
 
     /// Updates the brokers that an empty master waits for, from the members that the NameServers reported.
     pub(crate) fn update_awaited_replicas(&mut self, turn: &Turn, members: &Members, actions: &mut Vec<Action>) {
-        if !self.divergence.expects_others() {
+        if !self.divergence.is_awaiting_members() {
             return;
         }
         self.divergence.on_members(turn.identity.id, members, &self.log.progress);

@@ -60,7 +60,7 @@ pub struct LocalLog {
     /// The offset up to which consumers may have read the log.
     pub confirmed: PhysicalOffset,
     /// The store times of the oldest and the newest message that the truncation would remove.
-    pub truncated_times: Option<(Millis, Millis)>,
+    pub truncated_time_range: Option<(Millis, Millis)>,
     /// The leader's commit log offset when it reported the max offsets of its queues (the "queue ends"), if that report
     /// is saved on disk.
     pub queue_ends_position: Option<PhysicalOffset>,
@@ -123,7 +123,7 @@ impl Core {
             {
                 let master_is_java =
                     self.ha.replica().is_some_and(|replica| replica.replication_state().master_is_java);
-                match local.truncated_times {
+                match local.truncated_time_range {
                     // This replica has the group's whole history, but an empty replica was elected while it was down.
                     Some((oldest, newest)) if to <= local.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
                         ReplicationDecision::Diverge
@@ -132,7 +132,7 @@ impl Core {
                     _ => ReplicationDecision::Truncate,
                 }
             }
-            ReplicationRequest::Truncate { to } => match local.truncated_times {
+            ReplicationRequest::Truncate { to } => match local.truncated_time_range {
                 None => ReplicationDecision::Truncate,
                 Some((oldest, newest)) if to > local.first && newest.since(oldest) <= POWER_FAILURE_MILLIS => {
                     ReplicationDecision::Quarantine
@@ -183,12 +183,12 @@ impl Leadership {
 
     /// Records the result of polling the master.
     pub(crate) fn on_upstream_status(&mut self, status: UpstreamStatus) {
-        self.catch_up.on_upstream_status(status, self.links.following.is_some());
+        self.catch_up.on_upstream_status(status, self.links.leader_address.is_some());
     }
 
     /// Returns this replica's catch-up status, or `None` if the broker is not a slave.
     pub fn catch_up_status(&mut self, turn: &Turn) -> Option<CatchUpStatus> {
-        let is_linked = self.links.following.is_some();
+        let is_linked = self.links.leader_address.is_some();
         let end = match &self.log.member {
             _ if !turn.is_slave() => return None,
             None => turn.durable_offset(),
@@ -227,7 +227,7 @@ pub fn apply_replication(
                 first: PhysicalOffset(0),
                 end: store.written(),
                 confirmed: store.confirmed(),
-                truncated_times: None,
+                truncated_time_range: None,
                 queue_ends_position: store.reported_ends_position(),
             };
             if at.0 > 0 && local.end.0 == 0 {
@@ -284,7 +284,13 @@ fn truncate(
     let (first, end) = store.view().log_range();
     let truncated_times =
         if term.is_none() || core.ha.replica().is_some() { store.store_time_range_from(to) } else { None };
-    let local = LocalLog { first, end, confirmed: store.confirmed(), truncated_times, queue_ends_position: None };
+    let local = LocalLog {
+        first,
+        end,
+        confirmed: store.confirmed(),
+        truncated_time_range: truncated_times,
+        queue_ends_position: None,
+    };
     let result = match core.decide_replication(ReplicationRequest::Truncate { to }, &local) {
         ReplicationDecision::Truncate | ReplicationDecision::Append => store.truncate(to),
         ReplicationDecision::Quarantine => store.quarantine_and_truncate(to, now.wall).map(|dir| {
@@ -325,7 +331,7 @@ mod tests {
             first: PhysicalOffset(first),
             end: PhysicalOffset(900),
             confirmed: PhysicalOffset(900),
-            truncated_times,
+            truncated_time_range: truncated_times,
             queue_ends_position: None,
         }
     }

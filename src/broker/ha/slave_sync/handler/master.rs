@@ -29,8 +29,13 @@ impl Core {
         let slave_revisions =
             if header.life == self.turn.started.wall { revisions(&header) } else { Revisions::default() };
         let until = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
-        if !self.responses.slave_sync.watch(self.turn.time.steady, request_id, header.broker_id, slave_revisions, until)
-        {
+        if !self.responses.slave_sync.add_watch(
+            self.turn.time.steady,
+            request_id,
+            header.broker_id,
+            slave_revisions,
+            until,
+        ) {
             actions.push(Action::Reply { to: request_id, response: self.revisions_response() });
         }
         Ok(())

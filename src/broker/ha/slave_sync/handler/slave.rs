@@ -65,8 +65,8 @@ impl Core {
             Fetched::ConsumerOffsets(offsets) => {
                 // A "rewind" is an offset reset. Save it at once: after a crash, the higher offsets in the old file
                 // would make this broker skip messages as a master.
-                if self.consumption.offsets.lacks_rewinds_of(&offsets) {
-                    self.responses.metadata_writes.save_offsets_now(self.turn.time.steady, &self.turn.config);
+                if self.consumption.offsets.is_missing_rewinds_from(&offsets) {
+                    self.responses.metadata_writes.make_offsets_due(self.turn.time.steady, &self.turn.config);
                 }
                 self.consumption.offsets.sync_from_master(*offsets);
             }

@@ -19,7 +19,7 @@ use crate::broker::ha::Leadership;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::scheduled::Schedule;
-use crate::broker::scheduled::delay::handler::{UndeliveredReason, due_message, escape};
+use crate::broker::scheduled::delay::handler::{UndeliveredReason, due_message, escape_action};
 use crate::broker::send::property_limit;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -33,15 +33,15 @@ use crate::store::{Append, Appended, NewMessage};
 impl Core {
     pub(crate) fn on_timers_due(&mut self, now: Now, due: DueBatch, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
-        if timer_delivery(&mut self.schedule, &self.ha, &self.turn) != Some(due.delivery) {
+        if update_delivery_mode(&mut self.schedule, &self.ha, &self.turn) != Some(due.delivery) {
             return;
         }
         if let Some(member) = &mut self.ha.log.member {
             if due.has_lost_timers {
                 member.mark_message_missing();
             }
-            if member.peers_may_have_missing_messages()
-                && self.schedule.timers.waits_for_successor(self.turn.time.steady)
+            if member.lacks_messages_that_peers_may_have()
+                && self.schedule.timers.pause_for_successor(self.turn.time.steady)
             {
                 return;
             }
@@ -83,10 +83,10 @@ impl Core {
 
 /// Updates the timer delivery mode for the broker's current role. Returns that mode, or `None` if the broker cannot
 /// start a batch now.
-pub(crate) fn timer_delivery(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) -> Option<Delivery> {
+pub(crate) fn update_delivery_mode(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) -> Option<Delivery> {
     let mode =
         leadership.is_delivering(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
-    schedule.timers.ready_mode(turn, mode)
+    schedule.timers.set_mode_and_check_ready(turn, mode)
 }
 
 /// Sends pending escapes, including retries, and queries the master's timer progress, which a Java master does not
@@ -103,13 +103,13 @@ pub(crate) fn maintain_timers(
     let needs_checkpoint = leadership
         .replica()
         .map_or(leadership.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
-    let is_following = turn.is_slave() && needs_checkpoint && leadership.links.following.is_some();
+    let is_following = turn.is_slave() && needs_checkpoint && leadership.links.leader_address.is_some();
     if schedule.timers.poll_master_query(turn, is_following) {
         let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
         actions.push(Action::CallUpstream { command, then: AfterCall::TimerProgress });
     }
     for message in schedule.timers.take_unsent(turn.time.steady) {
-        actions.push(escape(catalogue, message.clone(), AfterEscape::Timer(Box::new(message))));
+        actions.push(escape_action(catalogue, message.clone(), AfterEscape::Timer(Box::new(message))));
     }
 }
 
@@ -118,7 +118,7 @@ pub(crate) fn on_checkpoint_response(schedule: &mut Schedule, response: &Command
     if response.code == response::SUCCESS
         && let Some(progress) = ExternalProgress::decode(&response.body.to_bytes())
     {
-        schedule.timers.report_progress(progress);
+        schedule.timers.queue_external_progress(progress);
     }
 }
 

@@ -40,7 +40,7 @@ use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 use crate::store::{Append, Appended, KeyQuery, NewMessage, ReadError, ReadMode, View};
 
-const TAG: &str = "_RECALL_TAG_";
+const RECALL_TAG: &str = "_RECALL_TAG_";
 
 /// A validated recall request.
 #[derive(Clone, Debug)]
@@ -93,10 +93,11 @@ pub(in crate::broker) fn on_lookup_done(
     actions: &mut Vec<Action>,
 ) {
     let Core { metadata: catalogue, ha: leadership, responses, schedule, turn, .. } = core;
-    let (to, key, recent) = (recall.request_id, recall.key(), &mut schedule.timers.recalls);
-    let goal = check_requirements(catalogue, leadership, responses, turn, request::RECALL_MESSAGE, Requirement::Write)
-        .and_then(|()| leadership.required_durability(turn, true));
-    let rejection = match (goal, recent.get(&key)) {
+    let (to, key, recent) = (recall.request_id, recall.index_key(), &mut schedule.timers.recalls);
+    let durability =
+        check_requirements(catalogue, leadership, responses, turn, request::RECALL_MESSAGE, Requirement::Write)
+            .and_then(|()| leadership.required_durability(turn, true));
+    let rejection = match (durability, recent.get(&key)) {
         (Err(error), _) => error,
         // Repeat the lookup, because the append of the first recall may still fail.
         (Ok(_), Some(RecallState::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
@@ -105,10 +106,10 @@ pub(in crate::broker) fn on_lookup_done(
         (Ok(_), None) if status == TimerStatus::Delivered || recall.handle.time <= turn.time.wall => {
             already_due_error()
         }
-        (Ok(goal), None) => {
-            recent.begin(&key);
-            let messages = Append { messages: smallvec![recall.message(turn)] };
-            return actions.push(Action::Append { messages, then: AfterAppend::Recall { recall, durability: goal } });
+        (Ok(durability), None) => {
+            recent.on_append_started(&key);
+            let messages = Append { messages: smallvec![recall.to_timer_message(turn)] };
+            return actions.push(Action::Append { messages, then: AfterAppend::Recall { recall, durability } });
         }
     };
     actions.push(Action::Reply { to, response: rejection.to_response() });
@@ -123,16 +124,15 @@ fn respond_to_repeated_recall(core: &mut Core, recall: &Recall, actions: &mut Ve
 pub(in crate::broker) fn on_appended(
     core: &mut Core,
     recall: &Recall,
-    goal: Durability,
+    durability: Durability,
     result: Result<Appended, Error>,
     actions: &mut Vec<Action>,
 ) {
-    core.schedule.timers.recalls.finish(&recall.key(), result.is_ok());
+    core.schedule.timers.recalls.on_append_finished(&recall.index_key(), result.is_ok());
     let response = match result {
-        Ok(Appended { end, .. }) => GatedResponse {
-            response: recall.response(&core.turn),
-            gate: ResponseGate::Stored { durability: goal, end },
-        },
+        Ok(Appended { end, .. }) => {
+            GatedResponse { response: recall.response(&core.turn), gate: ResponseGate::Stored { durability, end } }
+        }
         Err(error) => error.to_response().into(),
     };
     core.respond(recall.request_id, response, actions);
@@ -178,17 +178,17 @@ impl Recall {
 
     /// Returns the recall's index key. The timer itself does not have this key, so the lookup for a first recall reads
     /// no record.
-    fn key(&self) -> String {
+    fn index_key(&self) -> String {
         format!("{}+{}+{}", self.slot(), self.handle.topic, self.handle.unique_key)
     }
 
-    fn message(&self, turn: &Turn) -> NewMessage {
+    fn to_timer_message(&self, turn: &Turn) -> NewMessage {
         let RecallHandle { topic, time, unique_key, .. } = &self.handle;
         let recalled =
             if turn.config.timers.topic_in_recall_key { format!("{topic}+{unique_key}") } else { unique_key.clone() };
         let properties = properties::from_pairs([
-            (key::TAGS, TAG),
-            (key::KEYS, &self.key()),
+            (key::TAGS, RECALL_TAG),
+            (key::KEYS, &self.index_key()),
             (key::TIMER_DEL_UNIQKEY, &recalled),
             (key::UNIQ_KEY, unique_key),
             (key::TIMER_DELIVER_MS, &time.to_string()),
@@ -232,7 +232,7 @@ impl Scan for Recall {
         if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
-        let status = if self.is_indexed(view, topic_name::WHEEL_TIMER, &self.key())? {
+        let status = if self.is_indexed(view, topic_name::WHEEL_TIMER, &self.index_key())? {
             TimerStatus::Recalled
         } else if self.is_indexed(view, &self.handle.topic, &self.handle.unique_key)? {
             TimerStatus::Delivered
