@@ -1,5 +1,5 @@
 //! Parsing of raw values, with type and range checks. A raw value is a value as written in a file, and a `Kind` is a
-//! key's type and range. `member` parses a member id such as `n0`.
+//! key's type and range.
 
 use std::path::PathBuf;
 
@@ -37,7 +37,9 @@ impl Kind {
                 other => validated_list(other, is_host_and_port),
             },
             Kind::Peers => validated_list(raw, |text| Peer::parse(text).is_some()),
+            // `member` parses a member id such as `n0`.
             Kind::Members => validated_list(raw, |text| member(text).is_some()),
+            // A range of two durations, written as `shorter;longer` or as a list.
             Kind::Span { min, max } => parse_time_range(min, max, raw),
             Kind::HoursOfDay => match raw {
                 RawValue::Int(hour) => hours(&hour.to_string()),
@@ -67,12 +69,14 @@ impl Kind {
 
     fn read_text(&self, text: &str) -> Option<Value> {
         match *self {
+            // The value must be exactly one of the words.
             Kind::Words(words) => words.contains(&text).then(|| Value::Text(text.to_owned())),
             Kind::Name => is_name(text).then(|| Value::Text(text.to_owned())),
             Kind::Text => Some(Value::Text(text.to_owned())),
             Kind::Path => (!text.is_empty()).then(|| Value::Path(PathBuf::from(text))),
             Kind::Ip => text.parse().ok().map(Value::Ip),
             Kind::Host => host(text),
+            // An `Address` is `host:port` and may use a host name. An `Endpoint` must be `ip:port`.
             Kind::Address => (text.is_empty() || is_host_and_port(text)).then(|| Value::Text(text.to_owned())),
             Kind::Member => (text.is_empty() || member(text).is_some()).then(|| Value::Text(text.to_owned())),
             Kind::Endpoint => text.parse().ok().map(Value::Endpoint),

@@ -48,7 +48,7 @@ pub struct RawEntry {
     pub value: RawValue,
     /// The line of the key.
     pub location: SourceLocation,
-    /// Extra information for an entry of a properties file, which Java may also read. `None` for TOML.
+    /// Details of how the entry was parsed. Set only for an entry from a Java properties file, and `None` for TOML.
     pub properties: Option<PropertiesEntryInfo>,
 }
 

@@ -18,16 +18,19 @@ use crate::env::{Disk, LockGuard};
 use crate::protocol::raft::Term;
 use crate::raft::HardState;
 
-/// Number of terms skipped after the last term of the Java log, because another member's log may have a few more.
+/// Added to the last imported term, because another member's Java log may contain later terms, and the new term must
+/// exceed them.
 const TERMS_SKIPPED: i32 = 1_000;
 
-/// The Controller's directory, locked against other users.
+/// The Controller's directory, locked so that no other Controller can use it.
 pub(super) struct LockedDir {
     pub(super) lock: Arc<dyn LockGuard>,
     /// Content of the state file, or `None` for a new Controller.
     pub(super) content: Option<Vec<u8>>,
 }
 
+/// Creates and locks the Controller's directory, and reads its state file (`config.file()`). If there is no state file
+/// yet, imports the log of a Java Controller, provided that one exists and has not been imported before.
 pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<LockedDir, OpenError> {
     let file = config.file();
     let dir = file.parent().unwrap_or(&file);

@@ -13,6 +13,7 @@ pub struct RotatedFile {
     max_bytes: u64,
     /// Maximum number of files, including the current one.
     max_files: usize,
+    /// The current file and its length in bytes, or `None` while no file is open.
     open: Option<(fs::File, u64)>,
 }
 

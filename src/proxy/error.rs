@@ -1,7 +1,7 @@
 //! The Proxy's errors, and the status code and message that a gRPC client receives for each.
 //!
 //! Applications match on the error messages of the Java Proxy. Where Java has a fixed text, the message starts with
-//! that text, followed by a semicolon and mqcontainer's explanation.
+//! that text, followed by a semicolon and our own explanation.
 
 use super::api::{Code, Status};
 use crate::dispatch;
@@ -36,7 +36,7 @@ pub enum Error {
     /// The brokers do not know this consumer group.
     #[error("no broker has the group {0}: create it with mqadmin updateSubGroup")]
     NoGroup(String),
-    /// This broker name has no master.
+    /// The broker group with this `brokerName` has no master.
     #[error("the NameServers know no master of {0}")]
     NoMaster(String),
     /// No NameServer or broker could be reached.

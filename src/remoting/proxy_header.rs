@@ -1,4 +1,5 @@
-//! The PROXY protocol header (v1 text, v2 binary) that a load balancer puts before the first frame. Pure.
+//! HAProxy's PROXY protocol header (v1 text, v2 binary), which a load balancer puts before the first frame. It is
+//! unrelated to the RocketMQ Proxy. This module does no I/O.
 //!
 //! Format: <https://www.haproxy.org/download/2.9/doc/proxy-protocol.txt>; Java accepts it through Netty's
 //! `HAProxyMessageDecoder` (`NettyRemotingServer.HandshakeHandler`). Only the source address is used; TLVs are skipped.

@@ -31,6 +31,7 @@ pub struct Transport {
     /// Bytes waiting to be written.
     pub(super) outbound_budget: Budget,
     pub(super) log_limiter: LogRateLimiter,
+    /// The ports that this process serves, for in-process connections.
     pub(super) local_ports: LocalPorts,
 }
 
@@ -89,12 +90,12 @@ impl Transport {
         ConnectionId(self.last_connection_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// Sets the number of lanes that share [`Limits::request_bytes`]. A lane is a class of requests with its own
-    /// admission limit, at a broker or another port owner.
+    /// Sets the number of lanes that share [`Limits::request_bytes`]. A lane is one class of requests at one server
+    /// (such as a broker or the NameServer), and has its own admission limit.
     ///
-    /// A quarter of the bytes is divided equally among the lanes as their guaranteed minimum. Of the other three
-    /// quarters, each lane may hold as much as remains available to the others. Stalled lanes thus never take
-    /// everything, and a single busy lane has plenty.
+    /// A quarter of the bytes is divided equally among the lanes as their guaranteed minimum. A lane's limit is the
+    /// larger of that minimum and the unused part of the other three quarters. A single busy lane can thus take about
+    /// half of those three quarters, and stalled lanes never take everything.
     pub fn set_lane_count(&self, lane_count: usize) {
         self.lane_count.store(lane_count.max(1), Ordering::SeqCst);
     }
@@ -123,7 +124,7 @@ impl Transport {
         self.set_connection_limit(connections)
     }
 
-    /// Returns the limit from which each open connection holds a permit.
+    /// Returns the connection limiter. Each open connection holds one of its permits.
     pub(crate) fn connection_limit(&self) -> &Arc<ConnectionLimit> {
         &self.connection_limit
     }

@@ -1,8 +1,8 @@
 //! Offset resets in lite topics, requested by a subscription's offset option or by an administrator for all lite topics
 //! of a parent topic.
 //!
-//! Each lite topic is one queue. A `pair` is such a queue's name with a consumer group, and a *lease* records the
-//! pair's in-flight messages. A `Scan` is a store read that runs outside the broker's actor.
+//! Each lite topic is one queue. A `pair` is (queue name, consumer group), and a *lease* records the pair's in-flight
+//! messages. A `Scan` is a store read that runs outside the broker's actor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -100,8 +100,8 @@ impl Lite {
         }
     }
 
-    /// Resets the group's offsets in the lite topics, then starts the reset of the parent's own queues, which responds
-    /// once the offsets are on disk.
+    /// Resets one group's offsets in the lite topics, then starts the reset of the parent's own queues, which responds
+    /// once the offsets are on disk. Other groups are not affected.
     pub(super) fn reset(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -119,6 +119,7 @@ impl Lite {
                 self.move_offset_to(context, &pair(queue), offset);
             }
         }
+        // This effect starts the offset reset in the parent topic's own queues.
         context.effects.push(LiteEffect::FindOffsets(Box::new(search)));
         Ok(())
     }
@@ -153,6 +154,7 @@ impl Lite {
         let target = target.clamp(range.min, range.max);
         context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, target);
         self.leases.revoke(pair);
+        // Also invalidate the group's receipt handles that were issued before a restart or failover.
         self.inherited_handles.on_offset_reset(&pair.group);
         if target < range.max {
             self.subscriptions.mark_ready(&pair.topic, Some(&pair.group));

@@ -70,7 +70,8 @@ impl Scan for SubscriptionRequest {
 }
 
 impl Lite {
-    /// Applies a subscription request and responds to it, once the journal is replayed and the start offsets are known.
+    /// Applies a request that adds or removes subscriptions and responds to it, once the journal is replayed and the
+    /// start offsets are known.
     pub(super) fn subscribe(&mut self, context: &mut LiteContext<'_>, request: SubscriptionRequest) {
         if !self.journal.is_replayed() {
             return self.deferred_subscriptions.push(request);
@@ -105,6 +106,7 @@ impl Lite {
         let consumer = LiteConsumer { group: change.group.as_str().into(), client: change.client_id.as_str().into() };
         if change.action == LiteAction::CompleteRemove {
             self.subscriptions.remove_all(&consumer);
+            // The predicate selects the evictions to keep, so this clears all of the client's evictions.
             self.evictions.clear_client(&consumer, |_| false);
             return Ok(());
         }
@@ -133,6 +135,7 @@ impl Lite {
             for queue in self.subscriptions.queues_of(&consumer).iter().filter(|queue| !queues.contains(*queue)) {
                 self.subscriptions.remove(&consumer, queue);
             }
+            // Keep only the evictions from queues that the client still lists.
             self.evictions.clear_client(&consumer, |queue| queues.contains(queue));
             queues.retain(|queue| !self.subscriptions.is_subscribed(&consumer, queue));
             if group.is_exclusive() {
@@ -178,6 +181,7 @@ impl Lite {
             context.effects.extend(eviction_notice(to, consumer, queue));
             return false;
         }
+        // Direct subscribers are those of exactly this queue, as opposed to wildcard subscribers.
         self.subscriptions
             .direct_subscribers(queue, Some(&consumer.group))
             .iter()
@@ -209,6 +213,7 @@ fn eviction_notice(to: ConnectionId, consumer: &LiteConsumer, queue: &str) -> Op
 
 fn requested_queues(group: &LiteGroup<'_>, change: &LiteSubscription) -> Result<Queues, Error> {
     match (group.is_wildcard(), change.action) {
+        // An empty lite topic name stands for all lite topics of the parent.
         (true, LiteAction::CompleteAdd) => Ok([lite::queue_name(&change.topic, "").into()].into()),
         (true, _) => Err(Error::LiteSubscriptionIllegal { why: "a group with lite.sub.wildcard gets all lite topics" }),
         (false, _) => change.lite_topic_set.iter().map(|name| attributes::queue(&change.topic, name)).collect(),

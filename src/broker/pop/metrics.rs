@@ -11,12 +11,13 @@ impl PopState {
         self.service.as_ref().map_or(0, |service| service.polls.len())
     }
 
-    /// Returns the POP metrics, or `None` if no group uses POP at this broker. `uncommitted` counts the consumer
-    /// offsets that wait for their checkpoints to become durable. `overdue` counts the checkpoints whose invisible time
-    /// has ended and whose messages are not in the retry topic yet.
+    /// Returns the POP metrics, or `None` if no group uses POP at this broker. `uncommitted_offsets` counts the
+    /// consumer offsets that wait for their checkpoints to become durable. `overdue_checkpoints` counts the checkpoints
+    /// whose invisible time has ended and whose messages are not in the retry topic yet.
     #[must_use]
     pub fn metrics(&self, now: Millis) -> Option<PopMetrics> {
         let service = self.service.as_ref().filter(|service| !service.is_idle())?;
+        // A lease is the checkpoint of messages in flight. `oldest` is the one that has been overdue the longest.
         let oldest = service.leases.expired().next().and_then(|id| service.leases.get(id));
         Some(PopMetrics {
             checkpoints: service.leases.checkpoints().len(),

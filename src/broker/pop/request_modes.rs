@@ -52,8 +52,8 @@ impl RequestModes {
         true
     }
 
-    /// Replaces the table with the master's. An empty table is ignored: modes are never deleted, so the master must
-    /// have lost its own.
+    /// Replaces the table with the master's. Modes are never deleted, so an empty table is taken to mean that the
+    /// master lost its data, and is ignored.
     pub fn adopt(&mut self, master: MessageRequestModeTable) {
         if !master.message_request_mode_map.is_empty() && master != self.table {
             self.table = master;

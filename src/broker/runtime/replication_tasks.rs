@@ -24,11 +24,12 @@ use crate::replication::link::tcp::Listener;
 use crate::replication::sender::{LinkOptions, LogState};
 use crate::store::View;
 
-/// The shared inputs for spawning the replication tasks.
+/// Spawns the replication tasks. It holds their shared inputs, not the tasks themselves.
 pub(crate) struct ReplicationTasks<'a> {
     pub(crate) config: &'a Broker,
     /// The broker's initial role and id.
     pub(crate) role_and_id: (Role, BrokerId),
+    /// The broker's identity as text, which labels its tasks.
     pub(crate) owner: &'a Arc<str>,
     /// An environment whose tasks end with the broker.
     pub(crate) env: &'a Env,
@@ -49,6 +50,7 @@ impl ReplicationTasks<'_> {
     ) {
         if self.role_and_id.0 == Role::Slave {
             let clock = Arc::clone(&self.env.clock);
+            // This task copies metadata only. The commit log has its own follower task.
             let follower = SlaveSyncTask::new(
                 (self.config, self.role_and_id.1),
                 (client, upstream, self.log_state.clone()),
@@ -81,6 +83,7 @@ impl ReplicationTasks<'_> {
         upstream: watch::Receiver<Upstream>,
         is_pre_online: bool,
     ) {
+        // `is_elected` means that roles are decided by election (DLedger or Controller mode), not that this broker won.
         if self.config.is_elected() {
             let following = self.new_follower(leader, LeaderEndpoint::clone);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, following.run()));
@@ -95,6 +98,7 @@ impl ReplicationTasks<'_> {
             owner: Arc::clone(self.owner),
             env: self.env.clone(),
             log: self.log_state.clone(),
+            // The channel for link events to the broker's actor.
             broker: self.link_events.clone(),
             leader_source: source,
             locate,
@@ -105,6 +109,7 @@ impl ReplicationTasks<'_> {
 
     /// Spawns the task that serves the commit log to followers, and returns the link for followers in this process.
     pub(super) fn spawn_log_server(self, log: (View, PoolShare), listener: Listener) -> LocalLink {
+        // `calls` receives the connections of followers in this process.
         let (local_link, calls) = LocalLink::new();
         let request_address = SocketAddr::new(self.config.addresses.client, self.config.ports.main);
         let options = (link_options(self.config), request_address);

@@ -106,7 +106,8 @@ pub(super) struct PendingMessage {
 }
 
 impl PendingMessage {
-    /// Builds the pending message from a half message that was read from the commit log.
+    /// Builds the pending message from a half message that was read from the commit log. `turn` is the handler context,
+    /// which supplies this broker's address as the store host.
     pub(super) fn from_half(turn: &Turn, half: NewMessage) -> PendingMessage {
         let props = TransactionProperties::parse(&half.properties);
         let (group, id, immunity_millis) = (props.group.into(), props.id.into(), props.immunity_millis());
@@ -140,8 +141,8 @@ impl Default for RecordBuilder {
 }
 
 impl RecordBuilder {
-    /// Turns a message into its half message. Check-backs go to `group`, unless the message's properties name another
-    /// producer group.
+    /// Replaces `message` with its half message, and returns the message to store on commit. Check-backs go to `group`,
+    /// unless the message's properties name another producer group.
     pub(super) fn make_half(&self, message: &mut NewMessage, group: &str) -> Result<Box<PendingMessage>, Error> {
         let props = TransactionProperties::parse(&message.properties);
         let group = if props.group.is_empty() { group } else { props.group };
@@ -169,7 +170,8 @@ impl RecordBuilder {
             return Err(AppendError::PropertiesTooLarge { size }.into());
         }
         let (group, id, immunity_millis) = (group.into(), props.id.into(), props.immunity_millis());
-        // The destination properties come last, so slicing them off gives the properties of the committed message.
+        // `as_sent` holds the properties of the committed message, including the producer group and transaction id that
+        // the broker added. The destination properties come last, so they can be sliced off.
         let as_sent =
             properties.slice(..properties.len() - encoded_len(&added[added.len() - DESTINATION_KEYS.len()..]));
         let half = NewMessage {

@@ -1,3 +1,5 @@
+//! Tests of the JSON bodies of requests and responses.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 

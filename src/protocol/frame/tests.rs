@@ -1,3 +1,5 @@
+//! Tests of frame encoding and decoding.
+
 use proptest::prelude::*;
 
 use super::*;

@@ -77,7 +77,7 @@ header! {
         offset: Option<QueueOffset> => "offset",
         /// Resets to the first message at or after this time; -1 means the max offset.
         timestamp: Millis => "timestamp",
-        /// Whether offsets may also move forwards. Without it, a reset that is applied by the consumers only moves them
+        /// Applies when the consumers perform the reset (`useServerSideResetOffset=false`): if false, offsets only move
         /// back.
         is_force: bool => "isForce",
     }
@@ -98,7 +98,7 @@ header! {
     CorrectionOffsetRequest<'a> = "QueryCorrectionOffsetHeader" {
         /// The groups to leave out, separated by `,`.
         filter_groups: Option<&'a str> => "filterGroups",
-        /// Group to compare with.
+        /// For a queue in which this group's offset is below that minimum, the result is `Long.MAX_VALUE`.
         compare_group: &'a str => "compareGroup",
         /// Topic.
         topic: &'a str => "topic",

@@ -8,7 +8,7 @@ header! {
     BrokerStatsRequest<'a> = "ViewBrokerStatsDataRequestHeader" {
         /// Name of the statistics, such as `TOPIC_PUT_NUMS`.
         stats_name: &'a str => "statsName",
-        /// Key within it: a topic, or `topic@group`.
+        /// The item to query, such as a topic or `topic@group`.
         stats_key: &'a str => "statsKey",
     }
 }

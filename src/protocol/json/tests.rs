@@ -1,3 +1,5 @@
+//! Tests of reading and writing Java's JSON dialect.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -22,6 +24,7 @@ fn fastjson_extensions_are_rewritten_as_standard_json() {
     );
     check(r#"{"a":null,"b":1,"c":null,"d":[null],"e": null }"#, r#"{"b":1,"d":[null]}"#);
     check(
+        // `nullx` is only a placeholder. The parser sees `1.5e3`.
         r#" { "a\"" : "\\" , "nullable" : nullx } "#.replace("nullx", "1.5e3").as_str(),
         r#"{"a\"":"\\","nullable":1.5e3}"#,
     );

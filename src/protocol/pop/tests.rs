@@ -1,3 +1,5 @@
+//! Tests of POP receipt handles, offsets and retry topic names.
+
 use proptest::prelude::*;
 
 use super::*;

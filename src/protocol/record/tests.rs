@@ -1,3 +1,5 @@
+//! Tests of the commit log record format.
+
 use proptest::prelude::*;
 
 use super::*;

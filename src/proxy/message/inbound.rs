@@ -30,6 +30,7 @@ impl<'a> ValidatedMessage<'a> {
         options: &Options,
         now: Millis,
     ) -> Result<ValidatedMessage<'a>, Error> {
+        // `body_bytes` is the maximum body size.
         let (length, limit) = (message.body.len(), options.body_bytes);
         require!(
             length > 0 || !options.refuses_empty_body,
@@ -77,6 +78,7 @@ impl<'a> ValidatedMessage<'a> {
 }
 
 pub(in crate::proxy) fn check_lite_topic(name: &str, options: &Options) -> Result<(), Error> {
+    // `lite_topic_bytes` is the maximum length of the name.
     let limit = options.lite_topic_bytes;
     require!(!name.trim().is_empty(), IllegalLiteTopic, "lite topic {BLANK_ERROR}; it is {name:?}");
     require!(name.len() <= limit, IllegalLiteTopic, "lite topic exceed the max size {limit}; see maxLiteTopicSize");
@@ -88,7 +90,7 @@ pub(in crate::proxy) fn check_lite_topic(name: &str, options: &Options) -> Resul
     Ok(())
 }
 
-/// Returns the shortest delay level that is longer than `delay` milliseconds, or the longest level if there is none.
+/// Returns the shortest delay level that is longer than `delay_millis`, or the longest level if there is none.
 fn delay_level_for(levels: &DelayLevels, delay_millis: i64) -> usize {
     let levels = levels.0.iter().map(|time| millis(*time)).zip(1..);
     levels.clone().filter(|(time, _)| *time > delay_millis).min().or(levels.max()).map_or(0, |(_, level)| level)
@@ -114,6 +116,7 @@ fn check_tag_keys_and_user_properties(
     system: &SystemProperties,
     options: &Options,
 ) -> Result<(), Error> {
+    // `property_count` is the maximum number of user properties.
     let (count, limit) = (message.user_properties.len(), options.property_count);
     require!(
         count <= limit,
@@ -177,6 +180,7 @@ fn check_system_properties(system: &SystemProperties, options: &Options, now: Mi
         IllegalDeliveryTime,
         "the max delay time of message is too large, max is {limit}; it is {delay} ms, above maxDelayTimeMills"
     );
+    // `recovery_max` limits how long a producer may ask the broker to wait before it checks an unresolved transaction.
     let (wait, limit) = (
         system.orphaned_transaction_recovery_duration.map_or(0, |time| time.seconds),
         millis(options.recovery_max) / 1_000,

@@ -1,3 +1,5 @@
+//! Tests of writing and querying the key index.
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

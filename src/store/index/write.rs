@@ -29,8 +29,9 @@ const KEYS_PER_CHUNK: usize = 4096;
 pub(in crate::store) struct IndexWriteResult {
     /// Number of keys, counted from the front of the pending keys, that were written.
     pub(super) key_count: usize,
+    /// All index files after the write, including those that it did not change.
     pub(super) files: Vec<IndexFile>,
-    /// Names of the files that were touched.
+    /// Names of only those files that keys were written to.
     pub(in crate::store) written_files: Vec<u64>,
 }
 
@@ -60,7 +61,8 @@ struct Batch<'f> {
 }
 
 impl Index {
-    /// Writes the pending keys. If a new file is needed, it is named `name`.
+    /// Writes the pending keys. `name` is a timestamp: a new file is named after it, increased if necessary to keep the
+    /// names in order.
     pub(in crate::store) fn write(&self, disk: &dyn Disk, name: u64) -> Result<IndexWriteResult, Error> {
         let (pending, mut files) = (self.pending_count(), self.files());
         let mut written = IndexWriteResult { key_count: 0, files: Vec::new(), written_files: Vec::new() };

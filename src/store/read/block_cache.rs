@@ -20,9 +20,9 @@ use crate::protocol::ids::PhysicalOffset;
 /// Size of a block, which holds about fifty messages of 1 KiB. The last block of a file may be shorter.
 pub(super) const BLOCK_BYTES: i64 = 64 << 10;
 
-/// Maximum blocks per store (16 MiB). In a measurement, the log positions of consumers that read eight queues at full
-/// speed drifted 16 MiB apart. With 4 MiB, most blocks were read again for each consumer (3.3 us per message instead of
-/// 2.1).
+/// Maximum blocks per store (16 MiB). The cache must cover the distance between concurrent consumers. In a measurement,
+/// the log positions of consumers that read eight queues at full speed drifted 16 MiB apart. With 4 MiB, most blocks
+/// were read again for each consumer (3.3 us per message instead of 2.1).
 const BLOCKS_MAX: usize = 256;
 
 /// Maximum total size of the blocks of all stores in the process.
@@ -173,7 +173,7 @@ mod tests {
     }
 
     /// Looks up a block and returns the result as a letter: `H` for `Hit`, `W` for `Load` (worth loading) and `L` for
-    /// `Bypass` (left unloaded).
+    /// `Bypass` (left unloaded). Note that `L` does not stand for `Load`.
     fn lookup(cache: &BlockCache, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> char {
         match cache.lookup(start, truncations, upcoming_records) {
             BlockLookup::Hit(block) => {

@@ -2,10 +2,11 @@
 //!
 //! ```text
 //! before   | record | corrupt  | record |   wrong size, magic or position, or the body does not match its CRC
-//! after    | record | repaired | record |   the original if only its framing was corrupt, else one that readers skip
+//! after    | record | repaired | record |   the original record or a placeholder
 //! ```
 //!
-//! The framing is a record's size, magic, position and length fields. A blank is the marker that ends a log file.
+//! The original record is restored if only its framing was corrupt. Otherwise, a placeholder that readers skip replaces
+//! it. The framing is a record's size, magic, position and length fields. A blank is the marker that ends a log file.
 //!
 //! The replacement has the length of the corrupt bytes and is a valid record, so that consumers, slaves of any release
 //! and Java brokers can read past it. A lost message is rewritten as a rolled-back transaction message, which is never
@@ -28,8 +29,8 @@ use crate::store::error::{Error, ReadError};
 const ZEROS_MAX: usize = 4 << 20;
 /// The log is searched in pieces of this many bytes.
 const WINDOW_BYTES: usize = 1 << 20;
-/// Maximum size of one replacement record. A longer gap is filled with several records, so that reading one needs no
-/// more memory than reading a message.
+/// Maximum size of one replacement record; the gap itself may be longer. A longer gap is filled with several records,
+/// so that reading one needs no more memory than reading a message.
 const GAP_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a record up to its body, both hosts IPv4.
 const HEADER_BYTES: usize = 88;
@@ -167,7 +168,8 @@ fn is_body_valid(bytes: &[u8], position: PhysicalOffset) -> bool {
     matches!(record::parse_at(bytes, position, BodyCrc::Check), RecordParseResult::Record(_))
 }
 
-/// Checks the body CRC of a record with consistent framing, and marks the message as lost if the body is corrupt.
+/// Rewrites a record with consistent framing according to its body CRC: corrects the stored CRC if the body is intact,
+/// and marks the message as lost if the body is corrupt.
 fn verify_body(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaired {
     let RecordParseResult::Record(record) = record::parse_at(&bytes, position, BodyCrc::Trust) else {
         return Repaired::default();
@@ -199,7 +201,8 @@ pub(super) fn set_queue_offset(bytes: &mut [u8], queue_offset: i64) {
     write_field(bytes, QUEUE_OFFSET_AT, &queue_offset.to_be_bytes());
 }
 
-/// Marks a record as rolled back, which keeps it out of every queue. Used when its original queue is unknown.
+/// Sets only the rollback flag, for a record whose original queue is unknown. Unlike `mark_lost`, this does not add the
+/// lost-message marker, so the record occupies no queue offset. It does not remove an existing marker either.
 pub(super) fn mark_rolled_back(bytes: &mut [u8], record: &RecordView<'_>) {
     let flags = sys_flag::with_transaction(record.sys_flag, sys_flag::TRANSACTION_ROLLBACK);
     write_field(bytes, SYS_FLAG_AT, &flags.to_be_bytes());

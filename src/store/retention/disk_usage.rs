@@ -27,8 +27,10 @@ pub struct Backlog {
 #[derive(Debug)]
 pub(crate) struct DiskCheckInput {
     pub(crate) started_at: Moment,
+    /// The write position of the commit log.
     pub(crate) written: PhysicalOffset,
-    /// How many of the queues created since the store was opened have their files.
+    /// A queue's files are created later than the queue itself. This counts the queues created since the store was
+    /// opened whose files exist, and whose inodes are therefore included in the measurement.
     pub(super) queues_on_disk: u64,
     pub(super) backlog: Backlog,
 }
@@ -45,6 +47,8 @@ pub(crate) struct DiskReport {
     pub(crate) oldest_delayed_position: Option<PhysicalOffset>,
 }
 
+/// Measures disk and inode usage, and finds the oldest log positions that pending messages still need. Also creates the
+/// reserve file if it is missing.
 pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput) -> Result<DiskReport, Error> {
     let (dir, queues) = (&shared.options.store.commit_log, &shared.options.store.consume_queue());
     let space = |dir: &PathBuf| disk.space(dir).map_err(Error::io("measure", dir));

@@ -1,9 +1,11 @@
-//! Exceptions to the timer wheel's delivery progress: time ranges in which not every timer was simply delivered once.
-//! They are tracked for Java brokers, which know only a single time up to which everything is delivered. This module
-//! does no I/O.
+//! Time ranges that are exceptions to the timer wheel's delivery progress. This module does no I/O.
 //!
-//! A slot groups the timers that are due in the same interval. A gap is a range of slots that counts as delivered here
-//! although the master may still have undelivered timers in it.
+//! A Java broker records a single time up to which all timers are delivered. If a Java master continued from this
+//! slave's progress, that time could hide timers that the slave lacks or has skipped. This module records the affected
+//! ranges, and the ranges in which a timer could be delivered twice.
+//!
+//! A slot groups the timers that are due in the same interval. A gap is a range of slots that this broker counts as
+//! delivered although the master may still have undelivered timers in it.
 
 use std::ops::Range;
 
@@ -12,7 +14,8 @@ use bytes::{Buf, BufMut};
 use super::progress::TimerProgress;
 use crate::protocol::ids::Millis;
 
-/// The last section of `config/timercheck`. All ranges are ranges of slot times.
+/// The ranges that the delivery progress alone does not describe correctly ("exceptions" are not errors). They form the
+/// last section of `config/timercheck`. All ranges are ranges of slot times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ProgressExceptions {
     /// Slots in which the master may have timers that this replica lacks.
@@ -21,8 +24,9 @@ pub(super) struct ProgressExceptions {
     pub(super) left_to_master: Range<Millis>,
     /// Slots with timers that Java has rolled (appended again), so that one timer has several entries in the timer log.
     pub(super) rolled: Range<Millis>,
-    /// The timers that this broker had sent to other masters while it was a slave. It is set when the broker becomes
-    /// leader and rescans them for the timers it had skipped, so that the others are not delivered twice.
+    /// How far this broker, as a slave, had forwarded timers to other masters (Java: escape). After promotion, it
+    /// rescans the slots in which it had skipped timers. Within this progress it delivers only the skipped timers, so
+    /// that the forwarded ones are not delivered twice.
     pub(super) escaped: TimerProgress,
 }
 

@@ -18,7 +18,7 @@ pub const DELAY_BOUNDS_SECONDS: [u64; 6] = [60, 600, 3_600, 43_200, 86_400, 259_
 /// Above this number of topics, those without waiting timers are dropped from the metrics.
 const TOPICS_MAX: usize = 4_096;
 
-/// Timer counts for one topic or for all topics.
+/// Timer counts (not the timers themselves), either for one topic or totaled over all topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicTimers {
     /// Number of waiting timers minus waiting recalls.
@@ -48,9 +48,9 @@ pub struct WheelMetrics {
     pub enqueue_rate: u64,
     /// Records per second that left the wheel since the previous sample.
     pub dequeue_rate: u64,
-    /// Number of timer topic records that are not yet indexed.
+    /// Number of timer topic records that have not been added to the wheel yet.
     pub enqueue_lag: i64,
-    /// Upper bound for the age of the oldest record that is not yet indexed.
+    /// Upper bound for the age of the oldest record that has not been added to the wheel yet.
     pub enqueue_lag_millis: i64,
     /// Time by which the oldest undelivered timer is overdue.
     pub dequeue_lag_millis: i64,
@@ -105,8 +105,8 @@ impl WheelMetrics {
         }
     }
 
-    /// Computes the rates and the per-slot metrics, and publishes a copy to readers. A slot with more than `slot_max`
-    /// timers counts as congested.
+    /// Computes the rates and the per-slot metrics, and publishes a copy to readers. `slot_max` is the congestion
+    /// threshold: a slot with more timers than that counts as congested.
     pub(super) fn publish(&mut self, view: &View, now: Now, slots: &Slots, slot_max: i32) {
         if let Some(before) = view.timer_metrics() {
             let millis = now.steady.since(before.sampled_at.steady).unsigned_abs().max(1);
@@ -149,13 +149,14 @@ impl PublishedTimerState {
 
 impl View {
     /// Returns the time up to which due timers are readable in their target topics, except for very recent ones that
-    /// the wheel has not indexed yet.
+    /// have not been added to the wheel yet. Returns `i64::MAX` if no timer is waiting.
     #[must_use]
     pub fn timers_delivered_until(&self) -> Millis {
         Millis(self.shared.timers.delivered_until.load(Ordering::Acquire))
     }
 
-    /// Returns whether timers are waiting. Also returns `true` until the wheel has first checked.
+    /// Returns whether timers are waiting. Also returns `true` until the wheel has read the timer topic and published
+    /// its progress for the first time.
     #[must_use]
     pub fn has_timers(&self) -> bool {
         self.timers_delivered_until() < Millis(i64::MAX)

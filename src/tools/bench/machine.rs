@@ -36,8 +36,8 @@ fn model(cpuinfo: &str) -> Option<String> {
     line.split_once(':').map(|(_, model)| model.trim().to_owned())
 }
 
-/// Returns the commit of the source tree that this program was built from, with "-dirty" if the tree has changes.
-/// Returns "unknown" if git or the source tree is missing.
+/// Returns the commit that is checked out now in the directory where this program was built, with "-dirty" if the tree
+/// has changes. Returns "unknown" if git or the source tree is missing.
 pub(super) fn revision() -> String {
     let git = Command::new("git")
         .args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty", "--abbrev=12", "--exclude=*"])

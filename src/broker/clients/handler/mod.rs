@@ -45,6 +45,7 @@ pub(crate) fn heartbeat(
         remote: client.remote,
         last_heartbeat: turn.time,
     };
+    // A version 1 heartbeat has fingerprint 0 and always counts as changed.
     let mut subscriptions_changed = heartbeat_data.heartbeat_fingerprint == 0;
     for data in &heartbeat_data.consumer_data_set {
         subscriptions_changed |=
@@ -79,6 +80,8 @@ fn register_consumer(
         .any(|subscription| catalogue.topics.get(&subscription.topic).is_some_and(|(_, topic)| topic.order));
     let sys_flag = if data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
     let retry_topic = topic_name::retry_topic(&group);
+    // `uncommitted` holds the metadata changes that the DLedger group has not committed yet. Skip the creation while
+    // too many are pending; the next heartbeat tries again.
     if !turn.is_slave() && !catalogue.uncommitted.is_full() && !catalogue.is_being_deleted(turn, &retry_topic) {
         catalogue.topics.get_or_create(turn.time.wall, &retry_topic, settings.retry_queue_nums, ordered, sys_flag);
     }
@@ -87,6 +90,7 @@ fn register_consumer(
         fingerprint: heartbeat_data.heartbeat_fingerprint,
         without_subscriptions: heartbeat_data.without_sub && heartbeat_data.heartbeat_fingerprint != 0,
     };
+    // `changed` holds the members to notify of a change in the group.
     let (changed, subscriptions_changed) =
         clients.consumers.register(&group, &group_heartbeat, client.connection, member.clone());
     notify_consumer_ids_changed(catalogue, turn, &changed, actions);

@@ -1,9 +1,10 @@
 //! The list of a master's slaves, saved in `<storePathRootDir>/slaves`. After an unclean shutdown, the master queries
 //! these slaves before it goes online.
 //!
-//! The file has one broker id per line. A leading line `*` means that a resync is pending: the master has discarded its
-//! log and does not have the whole log of a slave yet. A line such as `*1` means that it has begun to replicate from
-//! broker 1.
+//! The file has one broker id per line. A leading line `*` means that a resync is pending: the master discards its log
+//! because the store contained the resync marker file at startup, and must copy one slave's complete log before it
+//! accepts writes. Any slave with a log can be the source. A line such as `*1` means that the master has begun to copy
+//! from broker 1 and must finish with that slave.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -85,7 +86,8 @@ impl KnownSlaves {
         self.current.source = Some(source);
     }
 
-    /// Starts a write if the content has changed, and returns the text to write. At most one write runs at a time.
+    /// Starts a write if the content has changed, and returns the text to write. The list itself is not changed. At
+    /// most one write runs at a time.
     pub(in crate::broker) fn take_unsaved(&mut self, now: Moment) -> Option<String> {
         self.save_tracker.begin_write(now, &self.current).then(|| self.current.to_file())
     }

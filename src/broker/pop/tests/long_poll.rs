@@ -1,3 +1,5 @@
+//! Tests of POP long polling, notifications and peeks.
+
 use super::*;
 use crate::broker::engine::event::Event;
 use crate::remoting::ConnectionId;

@@ -1,3 +1,5 @@
+//! Tests of ordered POP consumption.
+
 use super::*;
 
 const ORDERED_TWO: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "2")];

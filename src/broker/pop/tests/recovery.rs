@@ -1,3 +1,5 @@
+//! Tests of POP durability and recovery after a restart.
+
 use super::*;
 use crate::broker::engine::action::Action;
 use crate::broker::pop::revive_log_writer::REPLAY_RECORDS_BASE;

@@ -1,3 +1,5 @@
+//! Tests of POP on slaves and acting masters, and of the handover to the master.
+
 use super::*;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;

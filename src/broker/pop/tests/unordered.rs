@@ -1,3 +1,5 @@
+//! Tests of unordered POP consumption: acks, invisible time and redelivery.
+
 use super::*;
 
 #[test]

@@ -120,6 +120,7 @@ fn write_permissions_are_enforced() {
     let ordered: Vec<_> = fields.into_iter().filter(|(name, _)| *name != "order").chain([("order", "true")]).collect();
     assert_eq!(broker.call(UPDATE_AND_CREATE_TOPIC, &ordered, "").code, 0);
     assert_eq!(send(&mut broker, "ordered", &[], "x").code, 16);
+    // As in Java, a read-only broker rejects only sends to ordered topics, and "drained" is not ordered.
     assert_eq!(send(&mut broker, "drained", &[], "x").code, 0);
     let mut broker = TestBroker::new();
     let fields: Vec<_> = crate::broker::testing::topic_fields("r")
@@ -193,10 +194,12 @@ fn a_delivered_message_counts_for_its_real_topic() {
     assert_eq!(send(&mut broker, "t", &[("i", "DELAY\u{1}2\u{2}")], "x").code, 0);
     let names = ["TOPIC_PUT_NUMS", "TOPIC_PUT_SIZE"];
     let put_totals = |broker: &mut TestBroker, topic: &str| names.map(|name| stat_total(broker, name, topic));
+    // `record` is the size in bytes of the scheduled record.
     let record = put_totals(&mut broker, "SCHEDULE_TOPIC_XXXX")[1];
     assert_eq!(record, broker.machine.core.turn.view.usage().log_bytes.unsigned_abs(), "the whole record counts");
     assert_eq!((put_totals(&mut broker, "t"), stat_total(&mut broker, "BROKER_PUT_NUMS", "c")), ([0, 0], 1));
     broker.advance_millis(5_000);
+    // `copy` is the size in bytes of the delivered record.
     let copy = broker.machine.core.turn.view.usage().log_bytes.unsigned_abs() - record;
     assert_eq!((put_totals(&mut broker, "t"), stat_total(&mut broker, "BROKER_PUT_NUMS", "c")), ([1, copy], 2));
     let schedule_consumer_totals = ["GROUP_GET_NUMS", "GROUP_GET_SIZE"]
@@ -228,8 +231,9 @@ fn put_latency_includes_the_batch_write() {
         let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
         (table["putMessageDistributeTime"][..52].to_owned(), table["putMessageEntireTimeMax"].clone())
     };
-    // Two appends are measured: the message and its delayed delivery. With SYNC_FLUSH, the producer waits for an fsync
-    // that completes 7 ms later.
+    // Two appends are measured: the message and its delayed delivery. Each write reports 60 ms but does not advance the
+    // test clock. With SYNC_FLUSH, the producer's latency is instead measured on that clock, up to the fsync that
+    // completes 7 ms later.
     let asynchronous = measure_put_latency("");
     assert_eq!(asynchronous, ("[<=0ms]:0 [0~10ms]:0 [10~50ms]:0 [50~100ms]:2 [100~2".to_owned(), "60".to_owned()));
     let synchronous = measure_put_latency("flushDiskType = \"SYNC_FLUSH\"");
@@ -302,6 +306,7 @@ fn message_counts(broker: &TestBroker, topic: &str) -> (Vec<i64>, i64) {
 #[test]
 fn delayed_and_retried_messages_go_to_readable_queues() {
     let mut broker = TestBroker::new();
+    // Sets the number of read and write queues of topic "t".
     let topic = |broker: &mut TestBroker, queues: &str| {
         let mut fields = topic_fields("t");
         fields.retain(|(name, _)| !name.ends_with("QueueNums"));
