@@ -258,7 +258,11 @@ async fn check_detects_directories_owned_by_other_brokers() -> Outcome<()> {
     };
     check(broker_in("a", a, &dir_a) + &broker_in("b", b, &dir_b), &[])?;
     check(broker_in("a", a, &dir_b) + &broker_in("b", b, &dir_a), &["b is the store of b", "a is the store of a"])?;
-    let shared = format!("{} of DefaultCluster_a_1 is {} of DefaultCluster_a_0", link.display(), dir_a.display());
+    let shared = format!(
+        "{} of DefaultCluster_a_1 is the same directory as {} of DefaultCluster_a_0",
+        link.display(),
+        dir_a.display()
+    );
     check(broker_in("a", a, &dir_a) + &slave_in("a", b, &link), &[&shared])
 }
 
